@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"time"
@@ -15,8 +16,18 @@ type BackupStatus struct {
 	// Last is the newest moment that can be restored of each cell. It is zero if none is known. It falls behind while no write
 	// arrives, so judge a continuous backup by UnarchivedUS.
 	Last time.Time `json:"last,omitzero"`
-	// Error is the reason why the leader's latest attempt failed, or empty.
-	Error string `json:"error,omitempty"`
+	// First is the oldest moment that can be restored of each cell. It is zero if none is known, as until an upgrade from
+	// release 0.3 is finalized. Bytes is the size of the present chains, under the same condition.
+	First time.Time `json:"first,omitzero"`
+	Bytes uint64    `json:"bytes,omitempty"`
+	// Losses lists the moments that cannot be restored because their files are missing or cut short.
+	Losses []BackupLoss `json:"losses,omitempty"`
+	// ClockStepUS is how far the voters' clocks are ahead of the backup's time, or behind it if negative. While it is not 0,
+	// a restore refuses the times since the step.
+	ClockStepUS int64 `json:"clock_step_us,omitempty"`
+	// Error is the reason why the leader's latest attempt failed, or empty. FailingUS is how long its attempts have failed.
+	Error     string `json:"error,omitempty"`
+	FailingUS int64  `json:"failing_us,omitempty"`
 	// Failures counts the failed attempts of the nodes since their start.
 	Failures uint64 `json:"failures"`
 
@@ -39,6 +50,30 @@ type BackupStatus struct {
 	Unreachable []TargetProblem `json:"unreachable,omitempty"`
 }
 
+// BackupPatience is how long the newest writes may be missing from the continuous backup, or its target may fail, before
+// the cluster is not healthy.
+const BackupPatience = 5 * time.Minute
+
+// Trouble returns why the backups make the cluster unhealthy, or "".
+func (b BackupStatus) Trouble() string {
+	switch {
+	case b.Paused != nil:
+		return b.Paused.String()
+	case b.FailingUS > BackupPatience.Microseconds() && b.Error != "":
+		return "the backup has been failing for more than five minutes: " + b.Error
+	case b.UnarchivedUS > BackupPatience.Microseconds():
+		return "the backup cannot restore the writes of more than the last five minutes: " + cmp.Or(b.Error, "its uploads are behind")
+	}
+	return ""
+}
+
+// BackupLoss names the moments of a cell between two times.
+type BackupLoss struct {
+	Cell string    `json:"cell"`
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+}
+
 // HasAllChains reports whether the leader of each cell has described its continuous backup. Otherwise, as during an election,
 // Backup.UnarchivedUS may be too low.
 func (s Status) HasAllChains() bool { return len(s.Backup.Chains) >= max(len(s.Cells), 1) }
@@ -51,6 +86,20 @@ type ChainStatus struct {
 	Index        uint64    `json:"index"`
 	Time         time.Time `json:"time"`
 	UnarchivedUS int64     `json:"unarchived_us"` // as in BackupStatus
+	// BaseIndex is the last log entry that the newest base includes, or 0.
+	BaseIndex uint64 `json:"base_index,omitempty"`
+}
+
+// BaseRequest is the response to [Client.RequestBase].
+type BaseRequest struct {
+	// Index is the ChainStatus.BaseIndex that the new base will at least have.
+	Index uint64 `json:"index"`
+}
+
+// RequestBase makes a cell write a new base of its continuous backup, and does not wait for it. With several cells, use
+// [Client.InCell]. Errors: BAD_REQUEST (the cluster has no continuous backup), UPGRADE_NOT_FINAL, RETRY.
+func (a *Client) RequestBase(ctx context.Context) (BaseRequest, error) {
+	return call(ctx, a, MethodRequestBase, struct{}{})
 }
 
 // TargetProblem says why a node cannot use the target of the backups.

@@ -57,8 +57,8 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 	if st.ByteBudget.IsUsedUp() {
 		why = append(why, "the byte budget is used up: close sessions, or raise it with `baton limits set byte-budget`")
 	}
-	if p := st.Backup.Paused; p != nil {
-		why = append(why, p.String())
+	if trouble := st.Backup.Trouble(); trouble != "" {
+		why = append(why, trouble)
 	}
 	if len(why) == 0 {
 		return "sessions without a valid owner, or replicas behind"

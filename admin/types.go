@@ -30,7 +30,7 @@ type Status struct {
 	BuildFeatureLevel uint32 `json:"build_feature_level"`
 	Epoch             uint64 `json:"epoch"` // the highest so far
 	Healthy           bool   `json:"healthy"`
-	// NodesHealthy is Healthy without regard to apps, low disks, budgets, paused backups and BrokenLinks. Wait for it before you start an app.
+	// NodesHealthy is Healthy without regard to apps, low disks, budgets, backups and BrokenLinks. Wait for it before you start an app.
 	NodesHealthy     bool `json:"nodes_healthy"`
 	Quorum           int  `json:"quorum"`
 	FailureTolerance int  `json:"failure_tolerance"`

@@ -78,8 +78,31 @@ func TestContinuousBackup(t *testing.T) {
 	}
 	rig.Must(t, os.Remove(segments[len(segments)-2]))
 	m.expect(t, exitRefused, restore+"broken", "a segment is missing")
-	m.expect(t, exitViolation, "snapshot verify backups", "a segment is missing")
-	m.expect(t, exitOK, "snapshot list backups", "a gap follows")
+	m.expect(t, exitViolation, "snapshot verify backups", "a segment is missing", "cannot be restored")
+	m.expect(t, exitOK, "snapshot list backups", "lost files follow")
+}
+
+// TestDamagedBackup: a new base ends the effect of a damaged file, and a verification can then accept the hole.
+func TestDamagedBackup(t *testing.T) {
+	t.Chdir(t.TempDir())
+	dir, err := filepath.Abs("backups")
+	rig.Must(t, err)
+	m, _ := startForCommands(t, newMachine(t), "--init", "--name", "n1")
+	m.expect(t, exitOK, "snapshot keygen key")
+	m.expect(t, exitRefused, "snapshot base", "uploads no backups")
+	rig.Must(t, os.MkdirAll("taken", 0o700))
+	rig.Must(t, os.WriteFile("taken/baton-mark.0123456789abcdef", nil, 0o600))
+	m.expect(t, exitRefused, "snapshot policy set to="+filepath.Join(filepath.Dir(dir), "taken"), "its own directory")
+	m.expect(t, exitOK, "snapshot policy set interval=1s to="+dir)
+	m.await(t, "status", "no write is waiting", "the oldest moment that can be restored")
+
+	bases, _ := filepath.Glob("backups/*.snap")
+	rig.Must(t, os.Truncate(bases[0], 20))
+	m.expect(t, exitViolation, "snapshot verify backups", "cut short", "baton snapshot base")
+	m.expect(t, exitOK, "snapshot base", "cell first: wrote a base")
+	m.await(t, "status", "no write is waiting")
+	m.expect(t, exitViolation, "snapshot verify backups", "cell first: verified")
+	m.expect(t, exitOK, "snapshot verify backups --since "+markMoment(t))
 }
 
 func TestRestoreWhileTheTargetFails(t *testing.T) {
@@ -94,9 +117,12 @@ func TestRestoreWhileTheTargetFails(t *testing.T) {
 	m.expect(t, exitOK, "snapshot policy set interval=1s to="+dir)
 	m.await(t, "status", "no write is waiting")
 	rig.Must(t, os.Rename(dir, "away"))
-	rig.Must(t, os.WriteFile(dir, nil, 0o600))
+	rig.Must(t, os.Mkdir(dir, 0o700)) // as after an unmount
 	m.expect(t, exitOK, "session put cart name Lovelace")
-	m.await(t, "status", "FAILING")
+	m.await(t, "status", "FAILING", "lacks the cluster's mark")
+	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+		t.Errorf("a directory without the mark has got %v: %v", files, err)
+	}
 
 	m.expect(t, exitRefused, "session restore cart --as old --from away --at "+markMoment(t), "has not shipped all writes")
 	m.expect(t, exitRefused, "session restore cart --overwrite --from b.snap", "could not be undone")

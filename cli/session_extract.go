@@ -78,7 +78,7 @@ func (s *sourceFlags) extractSessions(
 func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *openedArchive, wanted selection) (*restore.Extract, error) {
 	own := wanted.live.ClusterID
 	if wanted.isShipped && cmp.Or(s.fromCluster, own) == own && slices.ContainsFunc(a.clusters, func(c *archive.Cluster) bool {
-		return c.ID == own && s.at.Time.After(c.End) && checkEnds(c, wanted.live) == nil
+		return c.ID == own && s.at.Time.After(c.End) && c.CheckTime(wanted.cell, s.at.Time) == nil && checkEnds(c, wanted.live) == nil
 	}) {
 		s.at = momentFlag{} // the cluster has been idle since its backup's end
 	}

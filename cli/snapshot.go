@@ -38,7 +38,7 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		RunE: requireSubcommand,
 	}
 	cmd.AddCommand(newSnapshotPolicyCmd(con), withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotVerifyCmd(con),
-		newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
+		newSnapshotBaseCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
 	return cmd
 }
 
@@ -216,6 +216,12 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		false,
 		"remove the target from the new cluster's backup policy; use it for a copy, such as a rehearsal",
 	)
+	f.BoolVar(
+		&c.CountTime,
+		"count-time",
+		false,
+		"let the time since the restored moment count for the TTLs of sessions (default: each has the time that it had left)",
+	)
 	f.StringSliceVar(
 		&r.join,
 		"join",
@@ -254,6 +260,7 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		if err != nil {
 			return toOfflineError(err)
 		}
+		out.CountsTime = c.CountTime
 		out.Warning = checkDiskBudget(out.SnapshotInfo, c.Data)
 		con.print(out, func(w io.Writer) { printRestored(w, out) })
 		if out.Warning != "" && !con.global.json {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/server/backup"
 )
@@ -17,6 +18,10 @@ import (
 // listedJSON is the output of "snapshot list".
 type listedJSON struct {
 	Intervals []listedInterval `json:"intervals"`
+	// Losses holds the moments that the cluster has uploaded, and whose files are missing or cut short.
+	Losses []admin.BackupLoss `json:"losses"`
+	// Doubts holds the times that --at refuses.
+	Doubts []listedDoubt `json:"doubts"`
 	// Former holds the chains whose files no cluster deletes any more.
 	Former []listedChain `json:"former_chains"`
 }
@@ -31,6 +36,11 @@ type listedInterval struct {
 	Bytes     int64     `json:"bytes"`
 	// Note says why no later moment follows at once, or is empty.
 	Note string `json:"note,omitempty"`
+}
+
+type listedDoubt struct {
+	Cell string `json:"cell"`
+	archive.Doubt
 }
 
 type listedChain struct {
@@ -66,7 +76,7 @@ func newSnapshotListCmd(con *console) *cobra.Command {
 }
 
 func listTarget(ctx context.Context, target backup.Target) (listedJSON, error) {
-	out := listedJSON{[]listedInterval{}, []listedChain{}}
+	out := listedJSON{[]listedInterval{}, []admin.BackupLoss{}, []listedDoubt{}, []listedChain{}}
 	if dir, ok := target.(backup.Folder); ok {
 		if _, err := os.Stat(string(dir)); err != nil {
 			return out, err
@@ -87,10 +97,18 @@ func (l *listedJSON) addChain(chain *archive.Chain, isFormer bool) {
 	if isFormer {
 		l.Former = append(l.Former, listedChain{chain.ID.Prefix(), chain.Bytes()})
 	}
-	intervals := chain.Intervals()
+	intervals, losses := chain.Intervals(), chain.Losses()
+	for _, loss := range losses {
+		l.Losses = append(l.Losses, admin.BackupLoss{Cell: chain.ID.Cell, From: loss.From, To: loss.To})
+	}
+	for _, doubt := range chain.Doubts() {
+		l.Doubts = append(l.Doubts, listedDoubt{chain.ID.Cell, doubt})
+	}
 	for i, v := range intervals {
 		row := listedInterval{chain.ID.Cluster, chain.ID.Cell, v.Start().Time, v.End().Time, v.Start().Last, v.End().Last, v.Bytes(), ""}
 		switch {
+		case slices.ContainsFunc(losses, func(s archive.Span) bool { return s.FromIndex == row.ToIndex }):
+			row.Note = "lost files follow"
 		case i < len(intervals)-1 || len(chain.SegmentsAfter(row.ToIndex)) > 0:
 			row.Note = "a gap follows"
 		case isFormer:
@@ -110,6 +128,18 @@ func (l listedJSON) printText(w io.Writer) {
 		)
 	}
 	printTable(w, "FROM TO INDEXES SIZE CELL CLUSTER NOTE", intervals)
+	if len(l.Losses) > 0 {
+		fmt.Fprintln(w, "\nFiles are missing or cut short, so these moments cannot be restored:")
+	}
+	for _, loss := range l.Losses {
+		fmt.Fprintf(w, "  cell %s: between %s and %s\n", loss.Cell, archive.FormatTime(loss.From), archive.FormatTime(loss.To))
+	}
+	if len(l.Doubts) > 0 {
+		fmt.Fprintln(w, "\nThe cell was down, or its clocks have stepped, so --at refuses these times:")
+	}
+	for _, d := range l.Doubts {
+		fmt.Fprintf(w, "  cell %s: %v\n", d.Cell, d.Doubt)
+	}
 	if len(l.Former) > 0 {
 		fmt.Fprintln(w, "\nThe newest cluster does not delete the files of these former chains. Delete them when you no longer need them:")
 	}

@@ -20,6 +20,8 @@ type restoredJSON struct {
 	server.Restored
 	Next    []nextStep `json:"next"`
 	Warning string     `json:"warning,omitempty"`
+	// CountsTime is set if the time since the restored moment counts for the TTLs of sessions.
+	CountsTime bool `json:"counts_time"`
 }
 
 // checkDiskBudget returns a warning if the disk of a data directory is too small for the restored disk budget, or "".
@@ -116,6 +118,11 @@ func printRestored(w io.Writer, r restoredJSON) {
 	printSnapshotText(w, r.SnapshotInfo)
 	if r.ReachedIndex != 0 {
 		fmt.Fprintf(w, "reached      %s, index %d of cluster %s\n", archive.FormatTime(r.ReachedTime), r.ReachedIndex, r.FromCluster)
+	}
+	if r.CountsTime {
+		fmt.Fprintln(w, "\nThe time since that state counts, so sessions expire at once if their TTL has passed meanwhile.")
+	} else {
+		fmt.Fprintln(w, "\nEach session keeps the time that was left of its TTL. To let the time since count, restore with --count-time.")
 	}
 	if r.IsEarlier {
 		fmt.Fprintf(w, "\nNote: %s.\n", earlierMomentNote(r.At))

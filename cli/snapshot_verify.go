@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/archive"
 )
@@ -20,6 +20,7 @@ type snapshotVerify struct {
 	cluster clusterFlags
 	source  sourceFlags
 	live    bool
+	since   momentFlag
 }
 
 func newSnapshotVerifyCmd(con *console) *cobra.Command {
@@ -27,8 +28,9 @@ func newSnapshotVerifyCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify DIR|s3://BUCKET/PREFIX",
 		Short: "Replay a continuous backup, and compare its hashes with those that the cluster had",
-		Long: "Reads every file of the newest cluster's backup, and replays it in TMPDIR. The exit code is 5 if a file is\n" +
-			"missing, damaged or foreign, or a hash differs. The backup alone cannot show that its end is missing: add --live.",
+		Long: "Reads every file of the newest cluster's backup, replays it in TMPDIR, and compares it with the cluster's\n" +
+			"manifest. It lists all that cannot be restored. The exit code is 5 if a file is missing, damaged or foreign,\n" +
+			"or a hash differs. The backup alone cannot show that its newest segments are missing: add --live.",
 		Example: "  baton snapshot verify s3://backups/shop --backup-key-file backup.key --live",
 		Args:    cobra.ExactArgs(1),
 		RunE:    con.wrapRun(c.run),
@@ -38,10 +40,14 @@ func newSnapshotVerifyCmd(con *console) *cobra.Command {
 	c.source.addFromClusterFlag(cmd.Flags())
 	cmd.Flags().
 		BoolVar(&c.live, "live", false, "also check that the backup has all that the running cluster has shipped, and that shipping works")
+	cmd.Flags().Var(&c.since, "since", "accept the faults that concern only the moments up to this time, such as a hole that you know of")
 	return cmd
 }
 
 func (c *snapshotVerify) run(ctx context.Context, args []string) error {
+	if c.since.Index != 0 {
+		return usageError{errors.New("--since takes a time, such as 2026-03-01T14:05:00Z"), "baton snapshot verify"}
+	}
 	var status admin.Status
 	if c.live { // before the listing, which must then have each file that the status knows
 		if err := c.cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
@@ -74,17 +80,30 @@ func (c *snapshotVerify) run(ctx context.Context, args []string) error {
 		}
 	}
 	a.reader.OnRead = newProgress(c.con).counter(total)
-	err = a.reader.Verify(ctx, cluster, func(v archive.Verified) { c.con.print(v, func(w io.Writer) { printVerified(w, v) }) })
-	if plan, planErr := cluster.PlanAll(archive.Moment{}); err == nil && planErr == nil {
-		err = plan.CheckWhole()
-	}
-	switch {
-	case err != nil && ctx.Err() == nil && baton.CodeOf(err).String() == "snapshot_bad":
-		return violation{err.Error()}
-	case err != nil:
+	faults, err := a.reader.Verify(ctx, cluster, func(v archive.Verified) { c.con.print(v, func(w io.Writer) { printVerified(w, v) }) })
+	if err != nil {
 		return explainInterrupt(ctx, err)
-	case c.live:
-		return checkEnds(cluster, status)
+	}
+	var problems []string
+	if c.live {
+		if err := checkEnds(cluster, status); err != nil {
+			problems = append(problems, err.Error())
+		}
+	}
+	for _, f := range faults {
+		problem := f.Problem
+		if f.Cell != "" {
+			problem = fmt.Sprintf("cell %s: %s", f.Cell, problem)
+		}
+		if f.Until.IsZero() || f.Until.After(c.since.Time) {
+			problems = append(problems, problem)
+		} else {
+			c.con.logf("accepted: %s", problem)
+		}
+	}
+	if len(problems) > 0 {
+		return violation{"the backup is not whole:\n  " + strings.Join(problems, "\n  ") +
+			"\nPut the files back. If the newest moments are concerned, and the cluster runs, write a new base with `baton snapshot base`"}
 	}
 	return nil
 }

@@ -34,8 +34,28 @@ func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
 		line += "; FAILING: " + b.Error
 	}
 	fmt.Fprintln(w, line)
-	if b.Gaps > 0 && (b.RetainUS == 0 || now.Sub(b.LastGap).Microseconds() < b.RetainUS) {
-		fmt.Fprintf(w, "  the backups have a gap after %s: see `baton snapshot list`\n", archive.FormatTime(b.LastGap))
+	if !b.First.IsZero() {
+		fmt.Fprintf(
+			w,
+			"  the oldest moment that can be restored is %s; the backups have %s\n",
+			archive.FormatTime(b.First),
+			formatSize(b.Bytes),
+		)
+	}
+	for _, loss := range b.Losses {
+		fmt.Fprintf(w, "  the backups of cell %s have lost files, so the moments between %s and %s cannot be restored\n",
+			loss.Cell, archive.FormatTime(loss.From), archive.FormatTime(loss.To))
+	}
+	if len(b.Losses) == 0 && b.Gaps > 0 && (b.RetainUS == 0 || now.Sub(b.LastGap).Microseconds() < b.RetainUS) {
+		fmt.Fprintf(w, "  the backups have had a gap after %s: see `baton snapshot list`\n", archive.FormatTime(b.LastGap))
+	}
+	if b.ClockStepUS != 0 {
+		direction := "ahead of"
+		if b.ClockStepUS < 0 {
+			direction = "behind"
+		}
+		fmt.Fprintf(w, "  the clocks are %s %s the time of the backups, so --at refuses the times since their step: check the clocks\n",
+			formatDays(max(b.ClockStepUS, -b.ClockStepUS)), direction)
 	}
 	for _, p := range b.Unreachable {
 		fmt.Fprintf(w, "  node %s cannot use the target of the backups: %s\n", p.Node, p.Error)

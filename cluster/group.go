@@ -54,6 +54,11 @@ func (c *Cluster) TransferLeadership(ctx context.Context) error {
 	return c.group.TransferLeadership(ctx)
 }
 
+// TransferLeadershipTo is TransferLeadership for the voter with the given id.
+func (c *Cluster) TransferLeadershipTo(ctx context.Context, id string) error {
+	return c.group.TransferLeadershipTo(ctx, id)
+}
+
 // FoundSilent reports whether this node has just probed the former or present leader with the given id, and got no
 // response from its machine. See [group.Group.FoundSilent].
 func (c *Cluster) FoundSilent(id string) bool { return c.group.FoundSilent(id) }

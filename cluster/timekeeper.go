@@ -86,11 +86,18 @@ func (k *timeKeeper) serveWallClock(context.Context, *wire.WallClockReq) (*wire.
 // election is not delayed. After an error the leader must not accept commands yet.
 func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 	var recorded *wire.WallClock
-	k.view(func(s *store.Reader) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
+	var recordsElection bool
+	k.view(func(s *store.Reader) {
+		recorded, k.sinceUS = s.WallClock(), s.TimeUS()
+		recordsElection = s.FeatureLevel() >= wire.ManifestLevel
+	})
 	own := k.clock.Wall().UnixMicro() - int64(r.LogTimeUS(k.clock))
 	slack := recorded.GetOffsetUs() - own
 	if slack >= 0 && slack < wire.TimeJumpMin.Microseconds() { // a clock that is far behind could hide an outage
 		return nil
+	}
+	if recordsElection {
+		commit = markAtElection(commit)
 	}
 	err := k.check(k.group.Context(), r, wallReadTimeoutElected, commit)
 	if recorded == nil { // without an earlier offset, log time cannot jump
@@ -104,6 +111,16 @@ func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 	}
 	k.log.Warn("the new leader cannot compare log time with the voters' clocks yet", "err", err)
 	return err
+}
+
+// markAtElection returns a commitFunc for SyncTime commands that marks them as the first report of a new leader.
+func markAtElection(commit commitFunc) commitFunc {
+	return func(cmds []*wire.Command) ([]*wire.Result, error) {
+		for _, c := range cmds {
+			c.GetSyncTime().AtElection = true
+		}
+		return commit(cmds)
+	}
 }
 
 // run compares the voters' wall clocks with log time periodically, and after each change of the voters. It runs on the

@@ -64,7 +64,7 @@ func (n *Node) openOperator(context.Context) error {
 		HTTP:              client,
 		Journals:          journal.NewReader(n.journal, n.roster, n.services),
 		BackupKeys:        n.cfg.BackupKeys,
-		CheckBackupTarget: n.cfg.checkBackupTarget,
+		CheckBackupTarget: n.checkBackupTarget,
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later

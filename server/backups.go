@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/leader/archiver"
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/store"
 )
 
 // Backups configures the continuous backup of a cluster that has none yet. The first node that starts with it sets the
@@ -84,12 +86,19 @@ func (c *Config) findBackupTarget(location, endpoint string) (backup.Target, err
 }
 
 // checkBackupTarget implements operator.Config.CheckBackupTarget.
-func (c *Config) checkBackupTarget(ctx context.Context, p *wire.BackupPolicy) error {
-	target, err := c.openBackupTarget(p)
+func (n *Node) checkBackupTarget(ctx context.Context, p *wire.BackupPolicy) error {
+	target, err := n.cfg.openBackupTarget(p)
 	if err != nil {
 		return err
 	}
-	_, err = env.NewHangGuard().Run(ctx, func() error { return archiver.CheckWritable(ctx, target, p, "") })
+	var lineage archive.Lineage
+	n.cluster.FSM().View(func(st *store.Reader) { lineage = archive.LineageOf(archive.ChainOf(st).Cluster) })
+	_, err = env.NewHangGuard().Run(ctx, func() error {
+		if _, err := lineage.FindUsage(ctx, target); err != nil {
+			return err
+		}
+		return archiver.CheckWritable(ctx, target, p, "")
+	})
 	return err
 }
 
@@ -102,7 +111,10 @@ func (n *Node) keepReserve(w io.Writer, dir string) io.Writer {
 func (n *Node) startBackups(ctx context.Context) error {
 	n.archiver = archiver.New(archiver.Config{
 		Name: n.cfg.Name, Log: n.cluster, State: n.cluster.FSM(), OpenTarget: n.cfg.openBackupTarget, OpenBase: n.operator.OpenPacedBackup,
-		KeepReserve: n.keepReserve, Clock: n.cfg.Clock, Logger: n.cfg.Log,
+		KeepReserve: n.keepReserve, Clock: n.cfg.Clock, Logger: n.cfg.Log, Voters: backupVoters{n.cluster, n.peers},
+	})
+	callProbeBackup.Register(n.services, func(ctx context.Context, _ struct{}) (struct{}, error) {
+		return struct{}{}, n.archiver.ProbeNow(ctx)
 	})
 	n.cluster.WhileLeader(n.archiver.Lead)
 	n.spawn(func() { n.archiver.Probe(n.ctx) })

@@ -3,6 +3,8 @@ package store
 import (
 	"cmp"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -44,6 +46,16 @@ func applyNoteArchive(tx *state.Tx, c *wire.NoteArchive, res *wire.Result) {
 		noteBase(tx, base, res)
 	case c.GetWanted():
 		update(tx, state.Archives, old, func(a *wire.ArchiveProgress) { a.Wanted = tx.Index() })
+	case c.GetManifest() != nil:
+		noteManifest(tx, c.GetManifest(), res)
+	case old.Manifest == nil && (c.GetInspection() != nil || c.GetBaseWanted() || c.GetFollowClocks()):
+		res.Code = wire.Code_CHANGE_MISMATCH
+	case c.GetInspection() != nil:
+		noteInspection(tx, c.GetInspection(), res)
+	case c.GetBaseWanted():
+		update(tx, state.Archives, old, func(a *wire.ArchiveProgress) { a.Manifest.BaseWanted = tx.Index() })
+	case c.GetFollowClocks():
+		reconcileArchiveClock(tx, clockReport{sinceUS: tx.EntryTimeUS()})
 	default:
 		noteGap(tx, c.GetGapUntil(), res)
 	}
@@ -62,16 +74,20 @@ func noteSegment(tx *state.Tx, f *wire.ArchivedFile, res *wire.Result) {
 		update(tx, state.Archives, old, func(a *wire.ArchiveProgress) {
 			a.Index, a.UnixUs = f.GetLast(), f.GetUnixUs()
 			a.LogBytes += f.GetBytes()
+			if m := a.Manifest; m != nil {
+				m.AddRun(&wire.ArchivedFile{First: old.Index + 1, Last: f.GetLast(), UnixUs: f.GetUnixUs()})
+				m.Bytes += f.GetBytes()
+			}
 		})
 	}
 }
 
 // noteBase records that the continuous backup has uploaded f, a full copy of the state (a base). It treats f as a
-// duplicate if f is not newer than the recorded base, or is older than the last gap in the uploaded log, because a
-// restore cannot replay the log across a gap.
+// duplicate if f is not newer than the recorded base, or is older than the last gap or loss, because a restore cannot
+// replay the log across those.
 func noteBase(tx *state.Tx, f *wire.ArchivedFile, res *wire.Result) {
 	old := tx.Archive()
-	if f.GetLast() <= old.BaseIndex || f.GetLast() < old.Start {
+	if f.GetLast() <= old.BaseIndex || f.GetLast() < max(old.Start, old.Manifest.GetBaseWanted()) {
 		res.Duplicate = true
 		return
 	}
@@ -79,6 +95,11 @@ func noteBase(tx *state.Tx, f *wire.ArchivedFile, res *wire.Result) {
 		a.BaseIndex, a.BaseUnixUs, a.BaseBytes = f.GetLast(), f.GetUnixUs(), f.GetBytes()
 		a.LogBytes, a.UnprotectedUnixUs = 0, 0
 		a.Wanted = max(a.Wanted, f.GetLast()) // until the segments reach the base, the chain seems to have a gap
+		if m := a.Manifest; m != nil {
+			m.Version = tx.Index()
+			m.AddBase(proto.CloneOf(f))
+			m.Bytes += f.GetBytes()
+		}
 	})
 }
 
@@ -98,5 +119,8 @@ func noteGap(tx *state.Tx, until uint64, res *wire.Result) {
 		}
 		a.UnprotectedUnixUs = cmp.Or(a.UnprotectedUnixUs, a.UnixUs)
 		a.Start, a.Index = until, max(a.Index, until)
+		if a.Manifest != nil {
+			a.Manifest.Version = tx.Index()
+		}
 	})
 }

@@ -51,7 +51,7 @@ func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 	case s.IsInUse() || s.ExpiresUS > tx.TimeUS():
 		res.Code = wire.Code_RETRY
 	case tx.ExpiryOf(s) > tx.TimeUS():
-		s.ExpiresUS = tx.ExpiryOf(s)
+		tx.CorrectExpiry(s)
 		res.TimeUs = s.ExpiresUS
 	case tx.AwaitsRecoveredClients() && !tx.ExpiredInOutage(s):
 		res.Code = wire.Code_RETRY

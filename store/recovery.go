@@ -45,6 +45,9 @@ type Recovery struct {
 	// PredatesLockOut is set if the state is older than a lock-out, in which an operator has shut a stolen machine out
 	// of the cluster. Backups are then paused, because the thief may have set the state's backup policy.
 	PredatesLockOut bool
+	// PausesTTLs is set if the time between the state and the start of the new cluster must not count for the TTLs of
+	// sessions. Below wire.PausedTTLLevel, which has no record for that, each running TTL begins again instead.
+	PausesTTLs bool
 }
 
 // RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the former cluster can act.
@@ -105,7 +108,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		s.takeParcelsBack(tx)
 		beginCellRecovery(tx, b, newCluster)
 	}
-	s.recoverSessions(tx)
+	s.recoverSessions(tx, b.PausesTTLs)
 	for _, t := range tx.JoinTokens() { // they name the former cluster
 		state.JoinTokens.Delete(tx, t)
 	}
@@ -129,14 +132,28 @@ func endMigrationsAndJobs(tx *state.Tx, why string) {
 	tx.Flush()
 }
 
-// recoverSessions calls markRecovered for every session, and stores the changes in batches.
-func (s *Store) recoverSessions(tx *state.Tx) {
+// recoverSessions calls markRecovered for every session, and stores the changes in batches. pausesTTLs is the field of
+// Recovery.
+func (s *Store) recoverSessions(tx *state.Tx, pausesTTLs bool) {
+	recordsPause := pausesTTLs && tx.FeatureLevel() >= wire.PausedTTLLevel && tx.WallClock() != nil
 	for batch := nextSessions(tx, "", purgeMax); len(batch) > 0; batch = nextSessions(tx, batch[len(batch)-1].ID, purgeMax) {
 		for _, header := range batch {
+			switch {
+			case recordsPause:
+				tx.PrepareExpiryForRestore(header)
+			case pausesTTLs && tx.ExpiryOf(header) > tx.TimeUS():
+				header.ResetTTL(tx.Cluster().GetAssignAfterUs()) // the next jump restarts a TTL that begins after the state
+			}
 			markRecovered(tx, header)
 			state.Sessions.Put(tx, header)
 		}
 		s.machine.CommitPart()
+	}
+	if recordsPause {
+		tx.UpdateCluster(func(row *wire.ClusterRow) {
+			row.WallClock.Jumps = nil
+			row.WallClock.RestoredUs = tx.TimeUS()
+		})
 	}
 }
 

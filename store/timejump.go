@@ -1,6 +1,8 @@
 package store
 
 import (
+	"cmp"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -35,7 +37,13 @@ func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 		tx.UpdateCluster(func(row *wire.ClusterRow) {
 			row.WallClock = &wire.WallClock{OffsetUs: c.GetOffsetUs(), Several: c.GetSeveral()}
 		})
+		reconcileArchiveClock(tx, clockReport{sinceUS: tx.EntryTimeUS()})
 	default:
+		report := clockReport{
+			sinceUS:     state.TimeLeft(min(cmp.Or(c.GetSinceUs(), tx.TimeUS()), tx.TimeUS()), tx.JumpedUS()),
+			atElection:  c.GetAtElection(),
+			isConfirmed: c.GetDecision() == wire.JumpDecision_JUMP_DECISION_CONFIRM,
+		}
 		var jumpUS uint64
 		tx.UpdateCluster(func(row *wire.ClusterRow) { jumpUS = syncClock(row.WallClock, c, tx.TimeUS()) })
 		if jumpUS > 0 {
@@ -45,6 +53,7 @@ func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 			res.TimeUs = tx.TimeUS()
 			tx.Emit(Event{Kind: EventTimeJumped})
 		}
+		reconcileArchiveClock(tx, report)
 	}
 }
 
@@ -72,13 +81,18 @@ func syncClock(clock *wire.WallClock, c *wire.SyncTime, nowUS uint64) (jumpUS ui
 		}
 	}
 	clock.OffsetUs, clock.Several, clock.PendingUs, clock.PendingSinceUs = c.GetOffsetUs(), c.GetSeveral(), 0, 0
-	if !outage || c.GetDecision() == wire.JumpDecision_JUMP_DECISION_DISMISS {
+	if !outage {
+		return 0
+	}
+	restoredUS := clock.RestoredUs
+	clock.RestoredUs = 0
+	if c.GetDecision() == wire.JumpDecision_JUMP_DECISION_DISMISS {
 		return 0
 	}
 	clock.JumpedUs += uint64(gap)
 	clock.Jumps = append(
 		clock.Jumps[max(0, len(clock.Jumps)+1-jumpsKept):],
-		&wire.TimeJump{SinceUs: since, FromUs: nowUS, ToUs: nowUS + uint64(gap)},
+		&wire.TimeJump{SinceUs: since, FromUs: nowUS, ToUs: nowUS + uint64(gap), RestoredUs: restoredUS},
 	)
 	return uint64(gap)
 }

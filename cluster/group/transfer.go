@@ -28,6 +28,16 @@ func (g *Group) TransferLeadership(ctx context.Context) error {
 	return g.transferIf(ctx, func(serverStatus) error { return nil })
 }
 
+// TransferLeadershipTo is TransferLeadership for the voter with the given id.
+func (g *Group) TransferLeadershipTo(ctx context.Context, id string) error {
+	return g.transferIf(ctx, func(s serverStatus) error {
+		if s.id != id {
+			return errors.New("another server is wanted")
+		}
+		return nil
+	})
+}
+
 // transferToFasterDisk transfers leadership to a voter with a fast disk. The argument is the highest fraction of recent
 // time that the voter may have spent in slow writes. The voter's free space (DiskState) must also be no worse than this
 // server's. The errors are those of TransferLeadership.

@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"encoding/hex"
 	"slices"
 	"time"
 
@@ -12,6 +11,16 @@ import (
 type Moment struct {
 	Time  time.Time
 	Index uint64
+	// IsOfPlan is set if Time is a Plan.Time. That is a time of the archive itself, so no doubt about clocks concerns it.
+	IsOfPlan bool
+}
+
+// clockTime returns the time that an operator has read from a clock, or the zero time.
+func (m Moment) clockTime() time.Time {
+	if m.IsOfPlan {
+		return time.Time{}
+	}
+	return m.Time
 }
 
 // Cluster holds the chains of one cluster: one for each cell, and one more for each recovery of a cell.
@@ -22,7 +31,7 @@ type Cluster struct {
 	Start, End time.Time
 }
 
-// Clusters groups the result of List, and leaves out the clusters without a base. The cluster that has begun last comes last.
+// Clusters groups the result of List, and leaves out the clusters that never had a base. The cluster that has begun last comes last.
 func Clusters(chains []*Chain) (list []*Cluster) {
 	for _, chain := range chains {
 		i := slices.IndexFunc(list, func(c *Cluster) bool { return c.ID == chain.ID.Cluster })
@@ -47,6 +56,9 @@ func (c *Cluster) add(chain *Chain) {
 			c.End = v.End().Time
 		}
 	}
+	if recorded := chain.Recorded(); c.Start.IsZero() && len(recorded) > 0 { // its predecessor must not be taken for it
+		c.Start = recorded[0].From
+	}
 }
 
 // Cells returns the names of the cells that have files, with the first cell in front.
@@ -70,29 +82,41 @@ func (c *Cluster) NewestBase() (newest Cut) {
 	return newest
 }
 
-// silenceMax is how long a cluster that has run beside another may upload nothing, and still count as running.
+// silenceMax is how long a cluster may upload nothing, and still count as running. An idle cluster uploads each hour.
 const silenceMax = 2 * time.Hour
 
-// Former returns the chains of a List that no leader continues or prunes, as far as the names show: those of clusters that have
-// ended, those from before the recovery of a cell, and those of removed cells.
+// Former returns the chains of a List that no leader continues or prunes: those of clusters that a restore or a recovery
+// has replaced, those from before the recovery of a cell, and those of removed cells. The newest cluster of each lineage
+// counts as running, however old its files are.
 func Former(chains []*Chain) []*Chain {
+	var former []*Chain
 	clusters := Clusters(chains)
-	if len(clusters) == 0 {
-		return nil
+	for _, present := range clusters {
+		isLater := func(c *Cluster) bool { return LineageOf(c.ID) == LineageOf(present.ID) && c.End.After(present.End) }
+		if !slices.ContainsFunc(clusters, isLater) {
+			former = append(former, present.formerChains(chains)...)
+		}
 	}
-	present := slices.MaxFunc(clusters, func(a, b *Cluster) int { return a.End.Compare(b.End) })
-	plan, err := present.PlanAll(Moment{})
-	return slices.DeleteFunc(slices.Clone(chains), func(c *Chain) bool {
-		if len(c.Bases) == 0 && c.Segments[len(c.Segments)-1].Time.After(present.End) { // its first base is under way
+	return former
+}
+
+// formerChains returns the chains of c and of its lineage that c has left behind.
+func (c *Cluster) formerChains(chains []*Chain) []*Chain {
+	plan, err := c.PlanAll(Moment{})
+	return slices.DeleteFunc(slices.Clone(chains), func(chain *Chain) bool {
+		switch cut, found := plan.Find(chain.ID.Cell); {
+		case LineageOf(chain.ID.Cluster) != LineageOf(c.ID):
 			return true
+		case chain.ID.Cluster != c.ID: // it may be the original, of which c is only a copy
+			isRecent := func(other *Chain) bool {
+				return other.ID.Cluster == chain.ID.Cluster && c.End.Sub(other.lastTime()) < silenceMax
+			}
+			return slices.ContainsFunc(chains, isRecent)
+		case len(chain.Bases) == 0 && c.End.Sub(chain.lastTime()) < silenceMax, len(chain.Files()) == 0: // its first base is under way
+			return true
+		default:
+			return err != nil || plan.IsEarlier || found && cut.Chain == chain
 		}
-		if c.ID.Cluster != present.ID {
-			return slices.ContainsFunc(clusters, func(other *Cluster) bool {
-				return other.ID == c.ID.Cluster && other.End.After(present.Start) && present.End.Sub(other.End) < silenceMax
-			})
-		}
-		cut, found := plan.Find(c.ID.Cell)
-		return err != nil || plan.IsEarlier || found && cut.Chain == c
 	})
 }
 
@@ -132,7 +156,7 @@ func Choose(clusters []*Cluster, choice Choice, at time.Time) (*Cluster, error) 
 	for _, other := range clusters {
 		switch {
 		case other == chosen:
-		case !areRelated(other.ID, chosen.ID):
+		case LineageOf(other.ID) != LineageOf(chosen.ID):
 			return nil, wire.Errorf(
 				wire.Code_BAD_REQUEST,
 				"the archive has the unrelated clusters %s and %s: choose one with --from-cluster",
@@ -149,10 +173,4 @@ func Choose(clusters []*Cluster, choice Choice, at time.Time) (*Cluster, error) 
 		}
 	}
 	return chosen, nil
-}
-
-func areRelated(clusterA, clusterB string) bool {
-	a, _ := hex.DecodeString(clusterA) // an invalid id is related to no other id
-	b, _ := hex.DecodeString(clusterB)
-	return wire.SameLineage(a, b)
 }

@@ -8,60 +8,95 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 )
 
 // Chain holds the files of one log, each list in the order of that log.
 type Chain struct {
-	ID              ChainID
-	Bases, Segments []File
+	ID ChainID
+	// Bases and Segments have the files that seem whole. Cut has the others, which no restore uses.
+	Bases, Segments, Cut []File
+	// Copies has the copies of the manifest that seem whole.
+	Copies []ManifestCopy
+	// Manifest says what the cell has uploaded. It is nil if that is not known, as below wire.ManifestLevel.
+	Manifest *wire.ArchiveManifest
 }
 
-// List returns the chains at a target whose files begin with prefix, which is NamePrefix or longer. The chain that
-// has begun last comes last.
-func List(ctx context.Context, t backup.Target, prefix string) ([]*Chain, error) {
+// ListFiles returns the chains at a target whose files begin with prefix, which is NamePrefix or longer. The chain that
+// has begun last comes last. It reads no file, so the chains have no manifests; see List.
+func ListFiles(ctx context.Context, t backup.Target, prefix string) ([]*Chain, error) {
 	sizes, err := t.List(ctx, prefix)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list %v: %w", t, err)
 	}
 	var files []File
+	var copies []ManifestCopy
 	for name, size := range sizes {
 		if f, ok := ParseName(name); ok {
 			f.Bytes = size
 			files = append(files, f)
+		} else if c, ok := parseCopyName(name); ok && c.Bytes == size {
+			copies = append(copies, c)
 		}
 	}
-	return groupFiles(files), nil
+	return groupFiles(files, copies...), nil
 }
 
-func groupFiles(files []File) []*Chain {
+func groupFiles(files []File, copies ...ManifestCopy) []*Chain {
 	slices.SortFunc(files, func(a, b File) int {
 		return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(a.Last, b.Last), a.Time.Compare(b.Time))
 	})
+	slices.SortFunc(copies, func(a, b ManifestCopy) int { return cmp.Compare(a.Index, b.Index) })
 	chains := map[ChainID]*Chain{}
+	chainOf := func(id ChainID) *Chain {
+		chains[id] = cmp.Or(chains[id], &Chain{ID: id})
+		return chains[id]
+	}
 	for _, f := range files {
-		c := cmp.Or(chains[f.Chain], &Chain{ID: f.Chain})
-		chains[f.Chain] = c
-		if f.IsBase() {
+		switch c := chainOf(f.Chain); {
+		case f.IsCut():
+			c.Cut = append(c.Cut, f)
+		case f.IsBase():
 			c.Bases = append(c.Bases, f)
-		} else {
+		default:
 			c.Segments = append(c.Segments, f)
 		}
 	}
+	for _, manifest := range copies {
+		c := chainOf(manifest.Chain)
+		c.Copies = append(c.Copies, manifest)
+	}
 	return slices.SortedFunc(maps.Values(chains), func(a, b *Chain) int {
-		return cmp.Or(a.firstFile().Time.Compare(b.firstFile().Time), cmp.Compare(a.ID.String(), b.ID.String()))
+		return cmp.Or(a.firstTime().Compare(b.firstTime()), cmp.Compare(a.ID.String(), b.ID.String()))
 	})
 }
 
-func (c *Chain) firstFile() File {
-	if len(c.Bases) > 0 {
-		return c.Bases[0]
-	}
-	return c.Segments[0]
+// Files returns all bases and segments, whole or cut. The bases come first.
+func (c *Chain) Files() []File {
+	files := slices.Concat(c.Bases, c.Segments, c.Cut)
+	slices.SortStableFunc(files, func(a, b File) int { return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(a.Last, b.Last)) })
+	return files
 }
 
-// Bytes returns the size of all files of the chain.
-func (c *Chain) Bytes() int64 { return sizeOf(c.Bases) + sizeOf(c.Segments) }
+func (c *Chain) firstTime() time.Time {
+	if files := c.Files(); len(files) > 0 {
+		return files[0].Time
+	}
+	return time.Time{}
+}
+
+func (c *Chain) lastTime() (last time.Time) {
+	for _, f := range c.Files() {
+		if f.Time.After(last) {
+			last = f.Time
+		}
+	}
+	return last
+}
+
+// Bytes returns the size of all bases and segments of the chain.
+func (c *Chain) Bytes() int64 { return sizeOf(c.Bases) + sizeOf(c.Segments) + sizeOf(c.Cut) }
 
 func sizeOf(files []File) (bytes int64) {
 	for _, f := range files {
@@ -126,21 +161,19 @@ func (c *Chain) Reaches(base, index uint64) bool {
 	})
 }
 
-// Expired returns the files that no restore to a moment from cutoff on needs. Deleted in this order, they leave a valid
-// chain after each step: the bases go first, and then the segments before the oldest remaining base.
-func (c *Chain) Expired(cutoff time.Time) []File {
-	if len(c.Bases) == 0 {
-		return nil
-	}
-	kept := 0
-	for kept+1 < len(c.Bases) && !c.Bases[kept+1].Time.After(cutoff) {
-		kept++
-	}
-	expired := slices.Clone(c.Bases[:kept])
-	for _, s := range c.Segments {
-		if s.Last <= c.Bases[kept].Last {
-			expired = append(expired, s)
+// Before returns the files that no restore from the base at an index on needs. Deleted in this order, they leave a valid
+// chain after each step: the bases go first, and then the segments.
+func (c *Chain) Before(base uint64) []File {
+	return slices.DeleteFunc(c.Files(), func(f File) bool { return f.Last > base || f.IsBase() && f.Last == base })
+}
+
+// BaseAt returns the index of the newest base up to a time, or else that of the oldest base. It is 0 without a base.
+func (c *Chain) BaseAt(at time.Time) (index uint64) {
+	for i, base := range c.Bases {
+		if i > 0 && base.Time.After(at) {
+			break
 		}
+		index = base.Last
 	}
-	return expired
+	return index
 }

@@ -21,6 +21,8 @@ type Cut struct {
 	// Sum is the store.BackupPart.Sum that the state must have, if HasSum is set.
 	Sum    uint64
 	HasSum bool
+	// asked is the time by an operator's clock for which the cut was planned, or zero.
+	asked time.Time
 }
 
 // Bytes returns the size of the cut's files.
@@ -41,9 +43,10 @@ func (v Interval) cut(until Moment) Cut {
 		}
 	}
 	for _, s := range v.Segments {
-		if s.Last > c.Base.Last && until.Index != c.Base.Last {
-			c.Segments = append(c.Segments, s)
+		if s.Last <= c.Base.Last || until.Index == c.Base.Last {
+			continue
 		}
+		c.Segments = append(c.Segments, s)
 		if isAfter(s) || s.Last == until.Index {
 			break
 		}
@@ -57,8 +60,8 @@ type history struct {
 	intervals []Interval // oldest first
 	// points holds, for each interval, the files whose names have a sum.
 	points [][]File
-	// stray is the first segment that follows the last interval, and that no base leads to. It may be nil.
-	stray *File
+	// lacksEnd is set if the cell is known to have uploaded entries after the last interval.
+	lacksEnd bool
 }
 
 func (c *Cluster) historyOf(cell string) *history {
@@ -72,10 +75,7 @@ func (c *Cluster) historyOf(cell string) *history {
 			reached = intervals[len(intervals)-1].End().Last
 		}
 		h.intervals = append(h.intervals, intervals...)
-		h.stray = nil
-		if later := chain.SegmentsAfter(reached); len(later) > 0 {
-			h.stray = &later[0]
-		}
+		h.lacksEnd = len(chain.SegmentsAfter(reached)) > 0 || chain.lacksEnd()
 	}
 	for _, v := range h.intervals {
 		points := slices.DeleteFunc(slices.Concat(v.Bases, v.Segments), func(f File) bool { return !f.HasSum })
@@ -106,25 +106,23 @@ func (h *history) checkNoGap(at time.Time) error {
 		return nil
 	case i < len(h.intervals)-1:
 		return h.errOutside(FormatTime(at))
-	case h.stray != nil:
-		return h.errStray()
+	case h.lacksEnd:
+		return h.errLacksEnd()
 	}
 	return nil
 }
 
-// errStray returns the error for segments behind the last interval.
-func (h *history) errStray() error {
+func (h *history) errLacksEnd() error {
 	if len(h.intervals) == 0 {
-		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "cell %s has segments, but no base", h.cell)
+		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "cell %s has no base", h.cell)
 	}
 	end := h.intervals[len(h.intervals)-1].End()
 	return wire.Errorf(
 		wire.Code_SNAPSHOT_BAD,
-		"a segment is missing: cell %s has no entries between index %d and the file %s, and no later base. "+
-			"Put the missing file back, or restore what is before it with --at %s",
+		"a segment is missing or cut short: cell %s lacks the entries after index %d, and has no later base. "+
+			"Put the file back, or restore what is before it with --at %s",
 		h.cell,
 		end.Last,
-		h.stray.Name(),
 		FormatTime(end.Time),
 	)
 }

@@ -56,6 +56,9 @@ type File struct {
 	HasSum bool
 	// Bytes is the size of the file, if it was listed.
 	Bytes int64
+	// WrittenBytes is the size with which the file was written, or 0 if that is not known. A segment has it in its name
+	// from wire.ManifestLevel on. A base is named before its size is known, so only the manifest has that.
+	WrittenBytes int64
 }
 
 // TimeOf returns a Unix time in microseconds as a time of the archive.
@@ -63,6 +66,9 @@ func TimeOf(unixUS int64) time.Time { return time.UnixMicro(unixUS).UTC().Trunca
 
 // FormatTime returns a time of the archive in the form that `--at` accepts.
 func FormatTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+
+// IsCut reports whether a listed file is empty, or lacks the size with which it was written.
+func (f File) IsCut() bool { return f.Bytes == 0 || f.WrittenBytes != 0 && f.Bytes != f.WrittenBytes }
 
 // IsBase reports whether the file is a base.
 func (f File) IsBase() bool { return f.First == 0 }
@@ -79,11 +85,14 @@ func (f File) Name() string {
 	if f.IsBase() {
 		return f.Chain.BasePrefix() + end + backup.NameSuffix
 	}
+	if f.WrittenBytes != 0 {
+		end += fmt.Sprint(".", f.WrittenBytes)
+	}
 	return fmt.Sprintf("%slog.%012d-%s.seg", f.Chain.Prefix(), f.First, end)
 }
 
 var namePattern = regexp.MustCompile(`^` + regexp.QuoteMeta(NamePrefix) +
-	`([0-9a-f]+)\.([a-z0-9-]+)\.([0-9a-f]+)\.(?:base\.|log\.(\d+)-)(\d+)\.(\d{8}T\d{6}\.\d{3}Z)\.([0-9a-f]{16}|x)\.\w+$`)
+	`([0-9a-f]+)\.([a-z0-9-]+)\.([0-9a-f]+)\.(?:base\.|log\.(\d+)-)(\d+)\.(\d{8}T\d{6}\.\d{3}Z)\.([0-9a-f]{16}|x)(?:\.(\d+))?\.\w+$`)
 
 // ParseName is the inverse of File.Name. ok is false for the name of any other file.
 func ParseName(name string) (f File, ok bool) {
@@ -97,5 +106,6 @@ func ParseName(name string) (f File, ok bool) {
 	f.Last, _ = strconv.ParseUint(m[5], 10, 64)
 	f.Time, _ = time.Parse(nameTimeLayout, m[6])
 	f.Sum, _ = strconv.ParseUint(m[7], 16, 64)
+	f.WrittenBytes, _ = strconv.ParseInt(m[8], 10, 64)
 	return f, f.Name() == name && f.First <= f.Last
 }

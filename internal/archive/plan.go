@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sort"
@@ -47,7 +48,7 @@ func (p Plan) Find(cell string) (Cut, bool) {
 }
 
 // PlanCell returns the plan for one cell, whatever the state of the other cells. It fails with BAD_REQUEST if the moment is
-// outside the archive, and with SNAPSHOT_BAD if a segment is missing.
+// outside the archive or in a Doubt, and with SNAPSHOT_BAD if a segment is missing.
 func (c *Cluster) PlanCell(cell string, at Moment) (Plan, error) {
 	h := c.historyOf(cell)
 	if len(h.intervals) == 0 {
@@ -69,12 +70,14 @@ func (c *Cluster) PlanCell(cell string, at Moment) (Plan, error) {
 	if err == nil {
 		err = h.checkNoGap(c.timeToCheck(at.Time))
 	}
+	err = cmp.Or(c.CheckTime(cell, at.clockTime()), err)
 	if err != nil {
 		return Plan{}, err
 	}
 	v := h.intervals[h.find(when)]
 	p := Plan{Time: when}
 	p.addCut(v, v.cut(v.until(when)), when)
+	p.Cuts[0].asked = at.clockTime()
 	return p, nil
 }
 
@@ -114,7 +117,7 @@ func (c *Cluster) PlanAll(at Moment) (Plan, error) {
 		return c.PlanCell(wire.FirstCellName, at)
 	}
 	wanted, err := c.resolveTime(histories[0], at.Time)
-	if err != nil {
+	if err = cmp.Or(c.CheckTime("", at.clockTime()), err); err != nil {
 		return Plan{}, err
 	}
 	for _, h := range histories {
@@ -129,6 +132,9 @@ func (c *Cluster) PlanAll(at Moment) (Plan, error) {
 		if stops := completeStops(histories, when); stops != nil {
 			p := planOf(stops, when, wanted)
 			p.isStranded = when.Before(wanted) && (len(histories) == 1 || haveSettled(histories, wanted))
+			for i := range p.Cuts {
+				p.Cuts[i].asked = at.clockTime()
+			}
 			return p, nil
 		}
 	}
@@ -208,6 +214,9 @@ func (h *history) stopAt(at time.Time) (stop, bool) {
 	}
 	v, points := h.intervals[i], h.points[i]
 	next := max(sort.Search(len(points), func(i int) bool { return points[i].Time.After(at) }), 1)
+	if !at.Before(v.End().Time) { // the search is wrong if the times of earlier files go back
+		next = len(points)
+	}
 	before := points[next-1]
 	if next < len(points) && points[next].Sum == before.Sum {
 		return stop{v, v.until(at), before.Sum, false}, true

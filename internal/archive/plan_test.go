@@ -31,6 +31,7 @@ func filesOf(cluster, cell, words string) (files []File) {
 		}
 		f.Time, f.Sum = second(int(f.Last)), uint64(signed)
 		if f, ok := ParseName(f.Name()); ok {
+			f.Bytes = 1
 			files = append(files, f)
 		}
 	}
@@ -170,7 +171,8 @@ func TestRetentionKeepsTheWindow(t *testing.T) {
 	all := filesOf(original, "first", "10 25 45 1-10 11-20 21-30 31-40 41-50")
 	for cutoff, want := range map[int]string{5: "1-10", 24: "1-10", 30: "10 1-10 11-20", 99: "10 25 1-10 11-20 21-30 31-40"} {
 		files := slices.Clone(all)
-		expired := groupFiles(files)[0].Expired(second(cutoff))
+		chain := groupFiles(files)[0]
+		expired := chain.Before(chain.BaseAt(second(cutoff)))
 		if got := wordsOf(expired...); got != want {
 			t.Errorf("up to second %d, the expired files are %s, want %s", cutoff, got, want)
 		}
@@ -186,17 +188,41 @@ func TestRetentionKeepsTheWindow(t *testing.T) {
 
 func TestFormer(t *testing.T) {
 	chains := groupFiles(slices.Concat(
-		filesOf(original, "first", "1 2-5"), filesOf(restored, "first", "10:1 11-20:1 21-30"), filesOf(restored, "b", "10:-1 11-25:5")))
+		filesOf(original, "first", "1 2-5"),
+		filesOf(restored, "first", "8010:1 8011-8020:1 8021-8030"),
+		filesOf(restored, "b", "8010:-1 8011-8025:5"),
+	))
 	if former := Former(chains); len(former) != 2 || former[0].ID.Cluster != original || former[1].ID.Cell != "b" {
 		t.Errorf("the former chains are %v", former)
 	}
 }
 
 func TestRunningClusterIsNotFormer(t *testing.T) {
-	former := Former(
-		groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(restored, "first", "20 21-60"))),
-	)
-	if len(former) > 0 {
-		t.Errorf("beside a copy, the chain %v is offered for deletion", former[0].ID)
+	for name, other := range map[string][]File{
+		"a copy":                      filesOf(restored, "first", "20 21-60"),
+		"a copy of an idle cluster":   filesOf(restored, "first", "3000 3001-3060"),
+		"a cluster that is unrelated": filesOf(stranger, "first", "90000 90001-90060"),
+	} {
+		if former := Former(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), other))); len(former) > 0 {
+			t.Errorf("beside %s, the chain %v is offered for deletion", name, former[0].ID)
+		}
+	}
+}
+
+// TestTimesThatGoBack: release 0.3 has followed clocks that were ahead for a while.
+func TestTimesThatGoBack(t *testing.T) {
+	files := filesOf(original, "first", "10 11-20 21-30 31-40 41-50 51-60")
+	files[2].Time = second(3630)
+	files[3].Time = second(3640)
+	cluster := Clusters(groupFiles(files))[0]
+	for at, want := range map[Moment]string{
+		{Time: second(15)}: "10 11-20 to second 15",
+		{Time: second(25)}: "bad_request",
+		{Time: second(55)}: "bad_request",
+		{}:                 "10 11-20 21-30 31-40 41-50 51-60 to index 60",
+	} {
+		if got := describePlan(cluster.PlanAll(at)); got != want {
+			t.Errorf("%v: %s, want %s", at, got, want)
+		}
 	}
 }

@@ -25,6 +25,9 @@ func (r *Reader) Replay(ctx context.Context, cut Cut, into *fsm.FSM) (Reached, e
 	if err != nil {
 		return Reached{}, err
 	}
+	if err := checkTimeOfReplay(cut, into.Store().Archive().GetManifest()); err != nil {
+		return Reached{}, err
+	}
 	if cut.HasSum && into.Store().Cells().BackupPart().Sum != cut.Sum {
 		return Reached{}, wire.Errorf(
 			wire.Code_BAD_REQUEST,
@@ -61,7 +64,7 @@ func (p *replayer) apply(f File, s *fsm.Segment, until Moment) (atEnd bool, err 
 		}
 		at := p.time
 		if entry != nil {
-			at = TimeOf(st.UnixUSOf(entry.GetTimeUs(), entry.GetWallUs()))
+			at = TimeOf(st.ArchiveTimeUS(entry.GetTimeUs(), entry.GetWallUs()))
 		}
 		if until.Index != 0 && e.GetIndex() > until.Index || !until.Time.IsZero() && at.After(until.Time) {
 			return false, nil

@@ -129,7 +129,8 @@ func TestVerifyFindsDamage(t *testing.T) {
 		want   string
 	}{
 		"intact":                    {func(*recorder) error { return nil }, ""},
-		"missing":                   {func(r *recorder) error { return os.Remove(r.path(2)) }, "a segment is missing"},
+		"missing":                   {func(r *recorder) error { return os.Remove(r.path(2)) }, "(index 3 and 7) cannot be restored"},
+		"empty":                     {func(r *recorder) error { return os.Truncate(r.path(2), 0) }, "it has 0 bytes"},
 		"cut in a block":            {func(r *recorder) error { return os.Truncate(r.path(2), 40) }, "truncated"},
 		"cut between blocks":        {func(r *recorder) error { return os.Truncate(r.path(2), 12) }, "cut short"},
 		"reordered":                 {func(r *recorder) error { return copyFile(r.path(3), r.path(2)) }, "the entries 6 to 7"},
@@ -140,10 +141,13 @@ func TestVerifyFindsDamage(t *testing.T) {
 	} {
 		r := record(t, 1, "abcdef")
 		rig.Must(t, c.damage(r))
-		err := (&Reader{Target: r.dir}).Verify(t.Context(), onlyCluster(t, r.dir), func(Verified) {})
-		if (err == nil) != (c.want == "") ||
-			err != nil && (wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD || !strings.Contains(err.Error(), c.want)) {
-			t.Errorf("%s: %v", name, err)
+		var newest uint64
+		faults, err := (&Reader{Target: r.dir}).Verify(t.Context(), onlyCluster(t, r.dir), func(v Verified) { newest = v.Index })
+		if err != nil || (len(faults) == 0) != (c.want == "") || !strings.Contains(fmt.Sprint(faults), c.want) {
+			t.Errorf("%s: %v, %v", name, faults, err)
+		}
+		if newest != 7 {
+			t.Errorf("%s: the verification has stopped at index %d", name, newest)
 		}
 	}
 }
@@ -162,9 +166,13 @@ func TestStoredChainsReplay(t *testing.T) {
 		keys, err := backup.ParsePrivateKeys(bytes.NewReader(text))
 		rig.Must(t, err)
 		dir, segments := backup.Folder(filepath.Dir(path)), 0
-		err = (&Reader{Target: dir, Keys: keys}).Verify(t.Context(), onlyCluster(t, dir), func(v Verified) { segments += v.Segments })
-		if err != nil || segments == 0 {
-			t.Errorf("%s, after %d segments: %v", dir, segments, err)
+		faults, err := (&Reader{Target: dir, Keys: keys}).Verify(
+			t.Context(),
+			onlyCluster(t, dir),
+			func(v Verified) { segments += v.Segments },
+		)
+		if err != nil || len(faults) > 0 || segments == 0 {
+			t.Errorf("%s, after %d segments: %v, %v", dir, segments, faults, err)
 		}
 	}
 }

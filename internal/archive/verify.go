@@ -1,7 +1,10 @@
 package archive
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/fsm"
@@ -21,73 +24,167 @@ type Verified struct {
 	FollowsGap bool `json:"follows_gap,omitempty"`
 }
 
-// Verify replays each interval of a cluster, and calls report with it. It compares the hash at the end of each segment,
-// and at each further base. It fails with SNAPSHOT_BAD if a segment is missing that the cluster believes to have stored, or
-// if the newest moment cannot be restored.
-func (r *Reader) Verify(ctx context.Context, c *Cluster, report func(Verified)) error {
+// Fault is something that a backup should have, and has not.
+type Fault struct {
+	Cell    string `json:"cell"`
+	Problem string `json:"problem"`
+	// Until is the last moment that the fault concerns. It is zero if the fault concerns the newest state.
+	Until time.Time `json:"until,omitzero"`
+}
+
+// Verify replays all that can be restored of a cluster, and calls report with each interval. It compares the hash at
+// the end of each segment, and at each further base. After a file that is missing or damaged, it goes on with the next
+// base. It returns all such faults, and an error only if it could not finish, as when the target does not respond.
+func (r *Reader) Verify(ctx context.Context, c *Cluster, report func(Verified)) (faults []Fault, err error) {
 	for _, chain := range c.Chains {
-		intervals := chain.Intervals()
-		for i, v := range intervals {
-			err := r.WithScratch(func(r *Reader, state *fsm.FSM) error {
-				if err := r.LoadBase(ctx, v.Start(), state.Store()); err != nil {
-					return err
-				}
-				followsGap, err := checkGapBefore(intervals[:i+1], state.Store())
-				if err != nil {
-					return err
-				}
-				reached, err := r.verifyInterval(ctx, v, state)
-				if err == nil {
-					report(Verified{chain.ID.String(), v.Start().Time, v.Start().Last, reached, len(v.Bases), len(v.Segments), followsGap})
-				}
-				return err
-			})
-			if err != nil {
-				return err
-			}
+		v := &verifier{chain: chain, report: report}
+		if err := v.run(ctx, r); err != nil {
+			return nil, err
 		}
+		faults = append(faults, v.faults...)
 	}
-	_, err := c.PlanAll(Moment{})
-	return err
+	plan, err := c.PlanAll(Moment{})
+	if err = cmp.Or(err, plan.CheckWhole()); err != nil {
+		faults = append(faults, Fault{Problem: "the newest state cannot be restored: " + wire.AsError(err).Message})
+	}
+	return faults, nil
 }
 
-// checkGapBefore examines the entries that are missing before the last of the intervals, whose first base has the state base.
-// That state tells from where on the cluster has shipped its log.
-func checkGapBefore(intervals []Interval, base *store.Store) (isReported bool, err error) {
-	if len(intervals) == 1 {
-		return false, nil
+// verifier verifies one chain.
+type verifier struct {
+	chain  *Chain
+	report func(Verified)
+
+	verified []Span
+	faults   []Fault
+	// replayed is the newest progress that a replayed state has had.
+	replayed *wire.ArchiveProgress
+	// holes has the losses that the bases of a chain without a manifest show.
+	holes []Span
+}
+
+func (v *verifier) addFault(until time.Time, format string, args ...any) {
+	v.faults = append(v.faults, Fault{Cell: v.chain.ID.Cell, Problem: fmt.Sprintf(format, args...), Until: until})
+}
+
+// addDamage records a SNAPSHOT_BAD about a file, and returns any other error.
+func (v *verifier) addDamage(f File, err error) error {
+	if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
+		return err
 	}
-	end, start := intervals[len(intervals)-2].End(), intervals[len(intervals)-1].Start()
-	switch progress := base.Archive(); {
-	case progress.GetStart() > end.Last:
+	v.addFault(f.Time, "%s", wire.AsError(err).Message)
+	return nil
+}
+
+func (v *verifier) run(ctx context.Context, r *Reader) error {
+	for rest := *v.chain; len(rest.Bases) > 0; {
+		next := rest.Intervals()[0]
+		done := 1 // of the bases
+		if err := r.WithScratch(func(r *Reader, state *fsm.FSM) (err error) {
+			if err := r.LoadBase(ctx, next.Start(), state.Store()); err != nil {
+				return v.addDamage(next.Start(), err)
+			}
+			done, err = v.replay(ctx, r, next, state)
+			return err
+		}); err != nil {
+			return err
+		}
+		rest.Bases = rest.Bases[done:]
+	}
+	v.compareWithManifest()
+	return nil
+}
+
+// replay replays an interval, whose first base state has loaded, up to its end or its first damaged segment. It returns
+// how many of the interval's bases it has passed.
+func (v *verifier) replay(ctx context.Context, r *Reader, in Interval, state *fsm.FSM) (bases int, err error) {
+	p := replayer{state: state, time: in.Start().Time}
+	result := Verified{Chain: v.chain.ID.String(), From: in.Start().Time, FromIndex: in.Start().Last, Reached: p.reached(), Bases: 1}
+	result.FollowsGap = v.examineGapBefore(in.Start(), state.Store().Archive())
+	v.replayed = state.Store().Archive()
+
+	err = r.eachSegment(ctx, in.Segments, func(f File, s *fsm.Segment) (bool, error) {
+		passed := result.Bases
+		for ; passed < len(in.Bases) && in.Bases[passed].Last <= f.Last; passed++ {
+			base := in.Bases[passed]
+			if _, err := p.apply(f, s, Moment{Index: base.Last}); err != nil {
+				return false, err
+			}
+			if err := v.addDamage(base, r.compareBase(ctx, base, state.Store())); err != nil {
+				return false, err
+			}
+		}
+		if _, err := p.apply(f, s, Moment{}); err != nil {
+			return false, err
+		}
+		result.Reached = p.reached()
+		result.Bases = passed
+		result.Segments++
+		v.replayed = state.Store().Archive()
 		return true, nil
-	case progress.GetIndex() <= end.Last && len(intervals[0].Chain.SegmentsAfter(end.Last)) == 0: // the base has overtaken the segments
-		return false, nil
+	})
+	if err != nil {
+		if err := v.addDamage(in.Segments[min(result.Segments, len(in.Segments)-1)], err); err != nil {
+			return 0, err
+		}
 	}
-	return false, wire.Errorf(
-		wire.Code_SNAPSHOT_BAD,
-		"a segment is missing after %s, so the moments from %s to %s cannot be restored: put that file back",
-		end.Name(),
-		FormatTime(end.Time),
-		FormatTime(start.Time),
-	)
+	v.verified = append(v.verified, Span{From: result.From, FromIndex: result.FromIndex, To: result.Time, ToIndex: result.Index})
+	v.report(result)
+	return result.Bases, nil
 }
 
-// verifyInterval replays an interval, whose first base state has loaded.
-func (r *Reader) verifyInterval(ctx context.Context, v Interval, state *fsm.FSM) (Reached, error) {
-	p, bases := replayer{state: state, time: v.Start().Time}, v.Bases[1:]
-	err := r.eachSegment(ctx, v.Segments, func(f File, s *fsm.Segment) (bool, error) {
-		for ; len(bases) > 0 && bases[0].Last <= f.Last; bases = bases[1:] {
-			if _, err := p.apply(f, s, Moment{Index: bases[0].Last}); err != nil {
-				return false, err
-			}
-			if err := r.compareBase(ctx, bases[0], state.Store()); err != nil {
-				return false, err
+// examineGapBefore reports whether the cell has given up the entries between the last verified state and a base. The
+// progress in that base tells from where on the cell has shipped its log. If the cell believed to have shipped them, they
+// are a hole.
+func (v *verifier) examineGapBefore(base File, progress *wire.ArchiveProgress) (isReported bool) {
+	if len(v.verified) == 0 {
+		return false
+	}
+	last := v.verified[len(v.verified)-1]
+	switch {
+	case progress.GetStart() > last.ToIndex:
+		return true
+	case base.Last <= last.ToIndex:
+	case progress.GetIndex() <= last.ToIndex && len(v.chain.SegmentsAfter(last.ToIndex)) == 0: // the base has overtaken the segments
+	default:
+		v.holes = append(v.holes, Span{From: last.To, FromIndex: last.ToIndex, To: base.Time, ToIndex: base.Last})
+	}
+	return false
+}
+
+// compareWithManifest adds the faults that only a comparison with the cell's own record shows.
+func (v *verifier) compareWithManifest() {
+	chain := *v.chain
+	if m := v.replayed.GetManifest(); m.GetVersion() > chain.Manifest.GetVersion() {
+		if chain.Manifest == nil {
+			v.addFault(time.Time{}, "the copy of the manifest is missing or damaged")
+		}
+		chain.setEarlierManifest(manifestOf(v.replayed))
+	}
+	losses := subtract(chain.Recorded(), v.verified)
+	if chain.Manifest == nil {
+		for _, hole := range v.holes {
+			if !slices.ContainsFunc(losses, func(s Span) bool { return s.FromIndex == hole.FromIndex }) {
+				losses = append(losses, hole)
 			}
 		}
-		return p.apply(f, s, Moment{})
-	})
-	return p.reached(), err
+	}
+	for _, base := range chain.MissingBases() {
+		v.addFault(base.Time, "the base of %s, at index %d, is missing or cut short", FormatTime(base.Time), base.Last)
+	}
+	for _, f := range chain.Cut {
+		if slices.ContainsFunc(losses, func(s Span) bool { return s.FromIndex <= f.Last && f.Last <= s.ToIndex }) {
+			v.addFault(f.Time, "%s is cut short: it has %d bytes", f.Name(), f.Bytes)
+		}
+	}
+	for _, loss := range losses {
+		until := loss.To
+		if len(v.verified) == 0 || loss.ToIndex > v.verified[len(v.verified)-1].ToIndex {
+			until = time.Time{}
+		}
+		v.addFault(until, "files are missing or damaged, so the moments between %s and %s (index %d and %d) cannot be restored",
+			FormatTime(loss.From), FormatTime(loss.To), loss.FromIndex, loss.ToIndex)
+	}
 }
 
 func (r *Reader) compareBase(ctx context.Context, f File, replayed *store.Store) error {

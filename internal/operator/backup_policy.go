@@ -95,27 +95,9 @@ func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) 
 		return admin.BackupPolicy{}, wire.Errorf(wire.Code_RETRY, "the policy was changed meanwhile, or the cell is recovering: retry")
 	}
 	// The record of the request omits texts, because an invalid one may be a secret.
-	b.cfg.Audit.Info(
-		"audit",
-		"operator",
-		next.By,
-		"method",
-		admin.MethodSetBackupPolicy.Path,
-		"outcome",
-		"changed",
-		"target",
-		next.Target,
-		"endpoint",
-		next.Endpoint,
-		"encrypt_to",
-		next.Keys,
-		"region",
-		next.Region,
-		"sse",
-		next.Sse,
-		"sse_key",
-		next.SseKey,
-	)
+	b.cfg.Audit.With("operator", next.By, "method", admin.MethodSetBackupPolicy.Path, "outcome", "changed").
+		With("target", next.Target, "endpoint", next.Endpoint, "region", next.Region).
+		Info("audit", "encrypt_to", next.Keys, "sse", next.Sse, "sse_key", next.SseKey)
 	out := describeBackupPolicy(next)
 	out.Lagging = b.cfg.Cells.Labels(b.cfg.Cells.SpreadSettings(ctx))
 	return out, nil
@@ -207,7 +189,9 @@ func (b backupPolicy) checkTarget(ctx context.Context, old, next *wire.BackupPol
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTargetTimeout)
 	defer cancel()
-	if err := b.cfg.CheckBackupTarget(ctx, next); err != nil {
+	if err := b.cfg.CheckBackupTarget(ctx, next); wire.CodeOf(err) == wire.Code_WRONG_CLUSTER {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the policy is unchanged, because %s", wire.AsError(err).Message)
+	} else if err != nil {
 		return wire.Errorf(
 			wire.Code_BAD_REQUEST,
 			"the policy is unchanged, because node %s cannot use the target: %v. Check the location, and the credentials of the nodes",

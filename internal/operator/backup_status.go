@@ -29,12 +29,12 @@ func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.
 	return out
 }
 
-// addBackupPause makes a cell unhealthy if a lock-out has paused its backups.
-func addBackupPause(st *admin.Status, policy *wire.BackupPolicy) {
+// addBackupTrouble makes a cell unhealthy if a lock-out has paused its backups, or if they have not worked for long.
+func addBackupTrouble(st *admin.Status, policy *wire.BackupPolicy) {
 	if pause := describeBackupPause(policy); pause != nil {
-		st.Healthy = false
 		st.Backup = admin.BackupStatus{Paused: pause}
 	}
+	st.Healthy = st.Healthy && st.Backup.Trouble() == ""
 }
 
 // addBackupStatus adds the backups of a cell to those of other cells. The result describes the cell that is worst off.
@@ -51,6 +51,9 @@ func addBackupStatus(sum, cell admin.BackupStatus) admin.BackupStatus {
 	if cell.Last.Before(sum.Last) {
 		sum.Last = cell.Last
 	}
+	if cell.First.IsZero() || !sum.First.IsZero() && cell.First.After(sum.First) {
+		sum.First = cell.First
+	}
 	if cell.LastGap.After(sum.LastGap) {
 		sum.LastGap = cell.LastGap
 	}
@@ -58,6 +61,10 @@ func addBackupStatus(sum, cell admin.BackupStatus) admin.BackupStatus {
 	sum.Encrypted = sum.Encrypted && cell.Encrypted
 	sum.AwaitsBase = sum.AwaitsBase || cell.AwaitsBase
 	sum.UnarchivedUS = max(sum.UnarchivedUS, cell.UnarchivedUS)
+	sum.FailingUS = max(sum.FailingUS, cell.FailingUS)
+	sum.ClockStepUS = cmp.Or(sum.ClockStepUS, cell.ClockStepUS)
+	sum.Bytes += cell.Bytes
+	sum.Losses = slices.Concat(sum.Losses, cell.Losses)
 	sum.Failures += cell.Failures
 	sum.Gaps += cell.Gaps
 	sum.Chains = slices.Concat(sum.Chains, cell.Chains)

@@ -31,6 +31,7 @@ var aftermaths = map[string]aftermath{
 	admin.MethodSetBackupPolicy.Path: {endedBy: "the target and the keys are revoked", stays: "snapshot policy set"},
 
 	admin.MethodBackup.Path:            {overBecause: "it reads, and its connection is closed"},
+	admin.MethodRequestBase.Path:       {overBecause: "it writes one base, as the policy says"},
 	admin.MethodDebug.Path:             {overBecause: "it reads"},
 	admin.MethodReadSession.Path:       {overBecause: "it reads"},
 	admin.MethodReadItems.Path:         {overBecause: "it reads"},

@@ -37,6 +37,7 @@ func (o *Operator) addRoutes() {
 	addLocalRoute(o, admin.MethodDebug, jsonRoute(o.debug))
 	addLocalRoute(o, admin.MethodBackup, o.serveBackup)
 	addRoute(o, admin.MethodBackupPolicy, backupPolicy{&o.cfg}.get)
+	addClusterRoute(o, admin.MethodRequestBase, backupPolicy{&o.cfg}.requestBase, requireCell(o, admin.MethodRequestBase))
 	addFirstCellRoute(o, admin.MethodSetBackupPolicy, whenServing(o, backupPolicy{&o.cfg}.set))
 
 	addClusterRoute(o, admin.MethodSessions, whenServing(o, o.listSessions), all.listSessions(admin.MethodSessions))

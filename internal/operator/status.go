@@ -160,7 +160,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	addDiskFaults(&out)
 	o.cfg.State.View(func(st *store.Reader) { out.BrokenLinks = listBrokenLinks(out.Nodes, reports, st.Cells().AnyWorker) })
 	out.Healthy = out.Healthy && len(out.BrokenLinks) == 0
-	addBackupPause(&out, backupPolicy{&o.cfg}.current())
+	addBackupTrouble(&out, backupPolicy{&o.cfg}.current())
 	return out
 }
 

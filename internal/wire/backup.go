@@ -82,8 +82,3 @@ func (p *BackupPolicy) RemoveTarget() {
 	p.Target, p.Endpoint = "", ""
 	p.Region, p.Sse, p.SseKey = "", "", ""
 }
-
-// NeedsBase reports whether a new base is needed: this epoch has none, or the log has a gap after the newest one.
-func (p *ArchiveProgress) NeedsBase() bool {
-	return p.GetBaseIndex() == 0 || p.GetBaseIndex() < p.GetStart()
-}

@@ -10,6 +10,9 @@ func RecoveredClusterID(random, former []byte) []byte {
 	return append(append([]byte{}, former[:min(lineageBytes, len(former))]...), random[min(lineageBytes, len(former)):]...)
 }
 
+// LineageOf returns the part of a cluster's id that its restored and recovered successors share.
+func LineageOf(id []byte) []byte { return id[:min(lineageBytes, len(id))] }
+
 // SameLineage reports whether two ids belong to different clusters of one lineage: one was
 // restored or recovered from the other, or both from a third.
 func SameLineage(id, other []byte) bool {

@@ -41,13 +41,19 @@ func CheckOldestLevel(subject string, level uint32) error {
 // to propose a command that has a field above the cluster's level. A new command declares its level in package store
 // instead.
 var fieldLevels = map[protoreflect.FullName]uint32{
-	"baton.wire.v1.BackupPolicy.makers":       BackupMakersLevel,
-	"baton.wire.v1.BackupPolicy.pause":        BackupMakersLevel,
-	"baton.wire.v1.BackupPolicy.region":       BucketOptionsLevel,
-	"baton.wire.v1.BackupPolicy.sse":          BucketOptionsLevel,
-	"baton.wire.v1.BackupPolicy.sse_key":      BucketOptionsLevel,
-	"baton.wire.v1.LockOut.kept_backup_parts": BackupMakersLevel,
-	"baton.wire.v1.SetBackupPolicy.maker":     BackupMakersLevel,
+	"baton.wire.v1.ArchivedFile.entry_time_us": ManifestLevel,
+	"baton.wire.v1.NoteArchive.manifest":       ManifestLevel,
+	"baton.wire.v1.NoteArchive.inspection":     ManifestLevel,
+	"baton.wire.v1.NoteArchive.base_wanted":    ManifestLevel,
+	"baton.wire.v1.NoteArchive.follow_clocks":  ManifestLevel,
+	"baton.wire.v1.SyncTime.at_election":       ManifestLevel,
+	"baton.wire.v1.BackupPolicy.makers":        BackupMakersLevel,
+	"baton.wire.v1.BackupPolicy.pause":         BackupMakersLevel,
+	"baton.wire.v1.BackupPolicy.region":        BucketOptionsLevel,
+	"baton.wire.v1.BackupPolicy.sse":           BucketOptionsLevel,
+	"baton.wire.v1.BackupPolicy.sse_key":       BucketOptionsLevel,
+	"baton.wire.v1.LockOut.kept_backup_parts":  BackupMakersLevel,
+	"baton.wire.v1.SetBackupPolicy.maker":      BackupMakersLevel,
 }
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must

@@ -7710,6 +7710,7 @@ type SyncTime struct {
 	Several       bool                   `protobuf:"varint,3,opt,name=several,proto3" json:"several,omitempty"`                         // more than one clock agreed
 	SinceUs       uint64                 `protobuf:"varint,4,opt,name=since_us,json=sinceUs,proto3" json:"since_us,omitempty"`          // log time after which the outage began
 	Decision      JumpDecision           `protobuf:"varint,5,opt,name=decision,proto3,enum=baton.wire.v1.JumpDecision" json:"decision,omitempty"`
+	AtElection    bool                   `protobuf:"varint,6,opt,name=at_election,json=atElection,proto3" json:"at_election,omitempty"` // a new leader reports this before it accepts commands
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7772,6 +7773,13 @@ func (x *SyncTime) GetDecision() JumpDecision {
 		return x.Decision
 	}
 	return JumpDecision_JUMP_DECISION_UNSPECIFIED
+}
+
+func (x *SyncTime) GetAtElection() bool {
+	if x != nil {
+		return x.AtElection
+	}
+	return false
 }
 
 // Pace limits a job's impact on clients. A zero field sets no limit.
@@ -10324,8 +10332,10 @@ type ArchiveProgress struct {
 	UnprotectedUnixUs int64  `protobuf:"varint,10,opt,name=unprotected_unix_us,json=unprotectedUnixUs,proto3" json:"unprotected_unix_us,omitempty"`
 	Gaps              uint64 `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	GapUnixUs         int64  `protobuf:"varint,12,opt,name=gap_unix_us,json=gapUnixUs,proto3" json:"gap_unix_us,omitempty"` // when the last gap began
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// From ManifestLevel on, nothing is uploaded until the leader has marked the target, and has committed a manifest.
+	Manifest      *ArchiveManifest `protobuf:"bytes,13,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ArchiveProgress) Reset() {
@@ -10437,6 +10447,382 @@ func (x *ArchiveProgress) GetGapUnixUs() int64 {
 	return 0
 }
 
+func (x *ArchiveProgress) GetManifest() *ArchiveManifest {
+	if x != nil {
+		return x.Manifest
+	}
+	return nil
+}
+
+// ArchiveManifest records what a cell has uploaded to its target. Its lists are bounded, and begin with the oldest element.
+type ArchiveManifest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`                         // the index of the last change, other than by a segment
+	Bases         []*ArchivedFile        `protobuf:"bytes,2,rep,name=bases,proto3" json:"bases,omitempty"`                              // of many bases in one run, some are left out
+	Runs          []*ArchivedFile        `protobuf:"bytes,3,rep,name=runs,proto3" json:"runs,omitempty"`                                // each stands for segments that have all entries from first to last
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`                             // of all files
+	Pruned        uint64                 `protobuf:"varint,5,opt,name=pruned,proto3" json:"pruned,omitempty"`                           // the bases before this index, and the segments up to it, have expired
+	BaseWanted    uint64                 `protobuf:"varint,6,opt,name=base_wanted,json=baseWanted,proto3" json:"base_wanted,omitempty"` // a base is due until one has at least this index
+	Losses        []*ArchiveSpan         `protobuf:"bytes,7,rep,name=losses,proto3" json:"losses,omitempty"`                            // the moments whose files the last inspection has missed
+	Clock         *ArchiveClock          `protobuf:"bytes,8,opt,name=clock,proto3" json:"clock,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveManifest) Reset() {
+	*x = ArchiveManifest{}
+	mi := &file_wire_log_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveManifest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveManifest) ProtoMessage() {}
+
+func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ArchiveManifest) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ArchiveManifest) GetBases() []*ArchivedFile {
+	if x != nil {
+		return x.Bases
+	}
+	return nil
+}
+
+func (x *ArchiveManifest) GetRuns() []*ArchivedFile {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+func (x *ArchiveManifest) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ArchiveManifest) GetPruned() uint64 {
+	if x != nil {
+		return x.Pruned
+	}
+	return 0
+}
+
+func (x *ArchiveManifest) GetBaseWanted() uint64 {
+	if x != nil {
+		return x.BaseWanted
+	}
+	return 0
+}
+
+func (x *ArchiveManifest) GetLosses() []*ArchiveSpan {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *ArchiveManifest) GetClock() *ArchiveClock {
+	if x != nil {
+		return x.Clock
+	}
+	return nil
+}
+
+// ArchiveSpan names the states of a cell between two log entries.
+type ArchiveSpan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FromIndex     uint64                 `protobuf:"varint,1,opt,name=from_index,json=fromIndex,proto3" json:"from_index,omitempty"`
+	FromUnixUs    int64                  `protobuf:"varint,2,opt,name=from_unix_us,json=fromUnixUs,proto3" json:"from_unix_us,omitempty"`
+	ToIndex       uint64                 `protobuf:"varint,3,opt,name=to_index,json=toIndex,proto3" json:"to_index,omitempty"`
+	ToUnixUs      int64                  `protobuf:"varint,4,opt,name=to_unix_us,json=toUnixUs,proto3" json:"to_unix_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveSpan) Reset() {
+	*x = ArchiveSpan{}
+	mi := &file_wire_log_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveSpan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveSpan) ProtoMessage() {}
+
+func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ArchiveSpan) GetFromIndex() uint64 {
+	if x != nil {
+		return x.FromIndex
+	}
+	return 0
+}
+
+func (x *ArchiveSpan) GetFromUnixUs() int64 {
+	if x != nil {
+		return x.FromUnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveSpan) GetToIndex() uint64 {
+	if x != nil {
+		return x.ToIndex
+	}
+	return 0
+}
+
+func (x *ArchiveSpan) GetToUnixUs() int64 {
+	if x != nil {
+		return x.ToUnixUs
+	}
+	return 0
+}
+
+// ArchiveClock gives log entries the times of the archive; see store/archive_clock.go.
+type ArchiveClock struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	OffsetUs    int64                  `protobuf:"varint,1,opt,name=offset_us,json=offsetUs,proto3" json:"offset_us,omitempty"`            // the archive's Unix time minus the time of entries
+	FloorUnixUs int64                  `protobuf:"varint,2,opt,name=floor_unix_us,json=floorUnixUs,proto3" json:"floor_unix_us,omitempty"` // after the clocks were set back, the archive's time stands at this value
+	Doubts      []*TimeDoubt           `protobuf:"bytes,3,rep,name=doubts,proto3" json:"doubts,omitempty"`
+	// Set while the voters' clocks differ from the archive's time. It has no end yet.
+	Open          *TimeDoubt `protobuf:"bytes,4,opt,name=open,proto3" json:"open,omitempty"`
+	OpenSinceUs   uint64     `protobuf:"varint,5,opt,name=open_since_us,json=openSinceUs,proto3" json:"open_since_us,omitempty"` // a time of entries
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveClock) Reset() {
+	*x = ArchiveClock{}
+	mi := &file_wire_log_proto_msgTypes[111]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveClock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveClock) ProtoMessage() {}
+
+func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[111]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ArchiveClock) GetOffsetUs() int64 {
+	if x != nil {
+		return x.OffsetUs
+	}
+	return 0
+}
+
+func (x *ArchiveClock) GetFloorUnixUs() int64 {
+	if x != nil {
+		return x.FloorUnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveClock) GetDoubts() []*TimeDoubt {
+	if x != nil {
+		return x.Doubts
+	}
+	return nil
+}
+
+func (x *ArchiveClock) GetOpen() *TimeDoubt {
+	if x != nil {
+		return x.Open
+	}
+	return nil
+}
+
+func (x *ArchiveClock) GetOpenSinceUs() uint64 {
+	if x != nil {
+		return x.OpenSinceUs
+	}
+	return 0
+}
+
+// TimeDoubt is a range of times that the voters' clocks have skipped or repeated, so that they name no certain state.
+type TimeDoubt struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	FromUnixUs     int64                  `protobuf:"varint,1,opt,name=from_unix_us,json=fromUnixUs,proto3" json:"from_unix_us,omitempty"`
+	ToUnixUs       int64                  `protobuf:"varint,2,opt,name=to_unix_us,json=toUnixUs,proto3" json:"to_unix_us,omitempty"`
+	FormerOffsetUs int64                  `protobuf:"varint,3,opt,name=former_offset_us,json=formerOffsetUs,proto3" json:"former_offset_us,omitempty"` // ArchiveClock.offset_us before the range
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *TimeDoubt) Reset() {
+	*x = TimeDoubt{}
+	mi := &file_wire_log_proto_msgTypes[112]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimeDoubt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimeDoubt) ProtoMessage() {}
+
+func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[112]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TimeDoubt) GetFromUnixUs() int64 {
+	if x != nil {
+		return x.FromUnixUs
+	}
+	return 0
+}
+
+func (x *TimeDoubt) GetToUnixUs() int64 {
+	if x != nil {
+		return x.ToUnixUs
+	}
+	return 0
+}
+
+func (x *TimeDoubt) GetFormerOffsetUs() int64 {
+	if x != nil {
+		return x.FormerOffsetUs
+	}
+	return 0
+}
+
+// ArchiveInspection is the leader's comparison of the target with one version of the manifest.
+type ArchiveInspection struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Version           uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // refused with CHANGE_MISMATCH unless it is that of the manifest
+	Losses            []*ArchiveSpan         `protobuf:"bytes,2,rep,name=losses,proto3" json:"losses,omitempty"`
+	NeedsBase         bool                   `protobuf:"varint,3,opt,name=needs_base,json=needsBase,proto3" json:"needs_base,omitempty"`
+	UnprotectedUnixUs int64                  `protobuf:"varint,4,opt,name=unprotected_unix_us,json=unprotectedUnixUs,proto3" json:"unprotected_unix_us,omitempty"` // if the newest state is among the losses: the beginning of that loss
+	Pruned            uint64                 `protobuf:"varint,5,opt,name=pruned,proto3" json:"pruned,omitempty"`
+	Bytes             uint64                 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"` // of the files that have not expired
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ArchiveInspection) Reset() {
+	*x = ArchiveInspection{}
+	mi := &file_wire_log_proto_msgTypes[113]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveInspection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveInspection) ProtoMessage() {}
+
+func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[113]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ArchiveInspection) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ArchiveInspection) GetLosses() []*ArchiveSpan {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *ArchiveInspection) GetNeedsBase() bool {
+	if x != nil {
+		return x.NeedsBase
+	}
+	return false
+}
+
+func (x *ArchiveInspection) GetUnprotectedUnixUs() int64 {
+	if x != nil {
+		return x.UnprotectedUnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveInspection) GetPruned() uint64 {
+	if x != nil {
+		return x.Pruned
+	}
+	return 0
+}
+
+func (x *ArchiveInspection) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // NoteArchive records a change of the archive. It is refused with CHANGE_MISMATCH if the epoch has ended.
 type NoteArchive struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -10447,6 +10833,10 @@ type NoteArchive struct {
 	//	*NoteArchive_Base
 	//	*NoteArchive_GapUntil
 	//	*NoteArchive_Wanted
+	//	*NoteArchive_Manifest
+	//	*NoteArchive_Inspection
+	//	*NoteArchive_BaseWanted
+	//	*NoteArchive_FollowClocks
 	Kind          isNoteArchive_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -10454,7 +10844,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10466,7 +10856,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10527,6 +10917,42 @@ func (x *NoteArchive) GetWanted() bool {
 	return false
 }
 
+func (x *NoteArchive) GetManifest() *ArchiveManifest {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Manifest); ok {
+			return x.Manifest
+		}
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetInspection() *ArchiveInspection {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Inspection); ok {
+			return x.Inspection
+		}
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetBaseWanted() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_BaseWanted); ok {
+			return x.BaseWanted
+		}
+	}
+	return false
+}
+
+func (x *NoteArchive) GetFollowClocks() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_FollowClocks); ok {
+			return x.FollowClocks
+		}
+	}
+	return false
+}
+
 type isNoteArchive_Kind interface {
 	isNoteArchive_Kind()
 }
@@ -10547,6 +10973,22 @@ type NoteArchive_Wanted struct {
 	Wanted bool `protobuf:"varint,5,opt,name=wanted,proto3,oneof"` // the log up to this command is to be shipped at once
 }
 
+type NoteArchive_Manifest struct {
+	Manifest *ArchiveManifest `protobuf:"bytes,6,opt,name=manifest,proto3,oneof"` // the first manifest, which describes the files that the target already has
+}
+
+type NoteArchive_Inspection struct {
+	Inspection *ArchiveInspection `protobuf:"bytes,7,opt,name=inspection,proto3,oneof"`
+}
+
+type NoteArchive_BaseWanted struct {
+	BaseWanted bool `protobuf:"varint,8,opt,name=base_wanted,json=baseWanted,proto3,oneof"` // a base that includes this command is to be written
+}
+
+type NoteArchive_FollowClocks struct {
+	FollowClocks bool `protobuf:"varint,9,opt,name=follow_clocks,json=followClocks,proto3,oneof"` // the voters' clocks have differed from the archive's time for ClockStepConfirmedAfter
+}
+
 func (*NoteArchive_Segment) isNoteArchive_Kind() {}
 
 func (*NoteArchive_Base) isNoteArchive_Kind() {}
@@ -10555,19 +10997,28 @@ func (*NoteArchive_GapUntil) isNoteArchive_Kind() {}
 
 func (*NoteArchive_Wanted) isNoteArchive_Kind() {}
 
+func (*NoteArchive_Manifest) isNoteArchive_Kind() {}
+
+func (*NoteArchive_Inspection) isNoteArchive_Kind() {}
+
+func (*NoteArchive_BaseWanted) isNoteArchive_Kind() {}
+
+func (*NoteArchive_FollowClocks) isNoteArchive_Kind() {}
+
 type ArchivedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"` // only for a segment
 	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
 	UnixUs        int64                  `protobuf:"varint,3,opt,name=unix_us,json=unixUs,proto3" json:"unix_us,omitempty"`
 	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	EntryTimeUs   uint64                 `protobuf:"varint,5,opt,name=entry_time_us,json=entryTimeUs,proto3" json:"entry_time_us,omitempty"` // only for a base of a manifest: the time of entries when it was begun
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10579,7 +11030,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10618,6 +11069,13 @@ func (x *ArchivedFile) GetBytes() uint64 {
 	return 0
 }
 
+func (x *ArchivedFile) GetEntryTimeUs() uint64 {
+	if x != nil {
+		return x.EntryTimeUs
+	}
+	return 0
+}
+
 // SegmentRecord is a record of a segment file: one begin, the entries, and one end.
 type SegmentRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -10633,7 +11091,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10645,7 +11103,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10723,7 +11181,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10735,7 +11193,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10779,7 +11237,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10791,7 +11249,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10835,7 +11293,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10847,7 +11305,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10897,7 +11355,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10909,7 +11367,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10947,7 +11405,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10959,7 +11417,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11001,7 +11459,7 @@ type KeptBackupParts struct {
 
 func (x *KeptBackupParts) Reset() {
 	*x = KeptBackupParts{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11013,7 +11471,7 @@ func (x *KeptBackupParts) String() string {
 func (*KeptBackupParts) ProtoMessage() {}
 
 func (x *KeptBackupParts) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11041,7 +11499,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11053,7 +11511,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11085,7 +11543,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11097,7 +11555,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11144,7 +11602,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11156,7 +11614,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11210,7 +11668,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11222,7 +11680,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11278,7 +11736,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11290,7 +11748,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11319,7 +11777,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11331,7 +11789,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11374,7 +11832,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11386,7 +11844,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11518,13 +11976,14 @@ type WallClock struct {
 	PendingUs      uint64                 `protobuf:"varint,4,opt,name=pending_us,json=pendingUs,proto3" json:"pending_us,omitempty"`                  // the jump that waits for a decision; 0: none
 	PendingSinceUs uint64                 `protobuf:"varint,5,opt,name=pending_since_us,json=pendingSinceUs,proto3" json:"pending_since_us,omitempty"` // SyncTime.since_us of the pending jump
 	Jumps          []*TimeJump            `protobuf:"bytes,6,rep,name=jumps,proto3" json:"jumps,omitempty"`                                            // the last jumps, oldest first
+	RestoredUs     uint64                 `protobuf:"varint,7,opt,name=restored_us,json=restoredUs,proto3" json:"restored_us,omitempty"`               // for the next jump; see TimeJump
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11536,7 +11995,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11589,20 +12048,30 @@ func (x *WallClock) GetJumps() []*TimeJump {
 	return nil
 }
 
+func (x *WallClock) GetRestoredUs() uint64 {
+	if x != nil {
+		return x.RestoredUs
+	}
+	return 0
+}
+
 // TimeJump is a jump of log time. The outage began after since_us, and the cluster ran again
 // between then and from_us.
 type TimeJump struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	SinceUs       uint64                 `protobuf:"varint,1,opt,name=since_us,json=sinceUs,proto3" json:"since_us,omitempty"`
-	FromUs        uint64                 `protobuf:"varint,2,opt,name=from_us,json=fromUs,proto3" json:"from_us,omitempty"`
-	ToUs          uint64                 `protobuf:"varint,3,opt,name=to_us,json=toUs,proto3" json:"to_us,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	SinceUs uint64                 `protobuf:"varint,1,opt,name=since_us,json=sinceUs,proto3" json:"since_us,omitempty"`
+	FromUs  uint64                 `protobuf:"varint,2,opt,name=from_us,json=fromUs,proto3" json:"from_us,omitempty"`
+	ToUs    uint64                 `protobuf:"varint,3,opt,name=to_us,json=toUs,proto3" json:"to_us,omitempty"`
+	// Set in the first jump after a restore: the log time of the restored state. The jump does not count for the TTLs of
+	// sessions that were running then.
+	RestoredUs    uint64 `protobuf:"varint,4,opt,name=restored_us,json=restoredUs,proto3" json:"restored_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11614,7 +12083,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11646,6 +12115,13 @@ func (x *TimeJump) GetToUs() uint64 {
 	return 0
 }
 
+func (x *TimeJump) GetRestoredUs() uint64 {
+	if x != nil {
+		return x.RestoredUs
+	}
+	return 0
+}
+
 // OperatorAct is the audit record of an operator's access to a session without its
 // secret. Repeats share one record.
 type OperatorAct struct {
@@ -11663,7 +12139,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11675,7 +12151,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11754,7 +12230,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11766,7 +12242,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11858,7 +12334,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11870,7 +12346,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11913,7 +12389,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11925,7 +12401,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12021,7 +12497,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12033,7 +12509,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12187,7 +12663,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12199,7 +12675,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12234,7 +12710,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12246,7 +12722,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12290,7 +12766,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12302,7 +12778,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12387,7 +12863,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12399,7 +12875,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12449,7 +12925,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12461,7 +12937,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12592,7 +13068,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12604,7 +13080,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12919,7 +13395,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12931,7 +13407,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13129,7 +13605,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13141,7 +13617,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13324,7 +13800,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13336,7 +13812,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13374,7 +13850,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13386,7 +13862,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13439,7 +13915,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13451,7 +13927,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13508,7 +13984,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13520,7 +13996,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13564,7 +14040,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13576,7 +14052,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13713,7 +14189,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13725,7 +14201,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13755,7 +14231,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13767,7 +14243,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13808,7 +14284,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13820,7 +14296,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13843,7 +14319,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13855,7 +14331,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13901,7 +14377,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13913,7 +14389,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13971,7 +14447,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13983,7 +14459,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14034,7 +14510,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14046,7 +14522,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14107,7 +14583,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14119,7 +14595,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14278,7 +14754,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14290,7 +14766,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14404,7 +14880,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14416,7 +14892,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14470,7 +14946,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14482,7 +14958,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14582,7 +15058,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14594,7 +15070,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14645,7 +15121,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14657,7 +15133,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14742,7 +15218,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14754,7 +15230,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14792,7 +15268,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14804,7 +15280,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14851,7 +15327,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14863,7 +15339,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14971,7 +15447,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14983,7 +15459,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15038,7 +15514,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15050,7 +15526,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15120,7 +15596,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15132,7 +15608,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15203,7 +15679,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15215,7 +15691,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15250,7 +15726,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15262,7 +15738,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15300,7 +15776,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15312,7 +15788,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15363,7 +15839,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15375,7 +15851,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15412,7 +15888,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15424,7 +15900,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15459,7 +15935,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15471,7 +15947,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15499,7 +15975,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15511,7 +15987,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15533,7 +16009,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15545,7 +16021,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15578,7 +16054,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15590,7 +16066,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15645,7 +16121,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15657,7 +16133,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15708,7 +16184,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15720,7 +16196,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15770,7 +16246,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15782,7 +16258,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15887,7 +16363,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15899,7 +16375,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15931,7 +16407,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15943,7 +16419,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15993,7 +16469,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16005,7 +16481,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16036,7 +16512,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16048,7 +16524,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16094,7 +16570,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16106,7 +16582,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16158,7 +16634,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16170,7 +16646,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16215,7 +16691,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16227,7 +16703,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16269,7 +16745,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16281,7 +16757,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16361,7 +16837,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16373,7 +16849,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16408,7 +16884,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16420,7 +16896,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16442,7 +16918,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16454,7 +16930,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16483,7 +16959,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16495,7 +16971,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16531,7 +17007,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16543,7 +17019,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16621,7 +17097,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16633,7 +17109,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17294,14 +17770,16 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"\"\n" +
 	"\x06Locate\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\"\x06\n" +
-	"\x04Tick\"\xb6\x01\n" +
+	"\x04Tick\"\xd7\x01\n" +
 	"\bSyncTime\x12\x1f\n" +
 	"\vreplaces_us\x18\x01 \x01(\x03R\n" +
 	"replacesUs\x12\x1b\n" +
 	"\toffset_us\x18\x02 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x03 \x01(\bR\aseveral\x12\x19\n" +
 	"\bsince_us\x18\x04 \x01(\x04R\asinceUs\x127\n" +
-	"\bdecision\x18\x05 \x01(\x0e2\x1b.baton.wire.v1.JumpDecisionR\bdecision\"^\n" +
+	"\bdecision\x18\x05 \x01(\x0e2\x1b.baton.wire.v1.JumpDecisionR\bdecision\x12\x1f\n" +
+	"\vat_election\x18\x06 \x01(\bR\n" +
+	"atElection\"^\n" +
 	"\x04Pace\x12 \n" +
 	"\fmax_pause_us\x18\x01 \x01(\x04R\n" +
 	"maxPauseUs\x12\x12\n" +
@@ -17549,7 +18027,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"needs_keys\x18\x02 \x01(\bR\tneedsKeys\"r\n" +
 	"\x0fSetBackupPolicy\x123\n" +
 	"\x06policy\x18\x01 \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\x06policy\x12*\n" +
-	"\x05maker\x18\x02 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\"\xe5\x02\n" +
+	"\x05maker\x18\x02 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\"\xa1\x03\n" +
 	"\x0fArchiveProgress\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\x04R\x05start\x12\x14\n" +
@@ -17566,19 +18044,66 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x13unprotected_unix_us\x18\n" +
 	" \x01(\x03R\x11unprotectedUnixUs\x12\x12\n" +
 	"\x04gaps\x18\v \x01(\x04R\x04gaps\x12\x1e\n" +
-	"\vgap_unix_us\x18\f \x01(\x03R\tgapUnixUs\"\xd0\x01\n" +
+	"\vgap_unix_us\x18\f \x01(\x03R\tgapUnixUs\x12:\n" +
+	"\bmanifest\x18\r \x01(\v2\x1e.baton.wire.v1.ArchiveManifestR\bmanifest\"\xc5\x02\n" +
+	"\x0fArchiveManifest\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x121\n" +
+	"\x05bases\x18\x02 \x03(\v2\x1b.baton.wire.v1.ArchivedFileR\x05bases\x12/\n" +
+	"\x04runs\x18\x03 \x03(\v2\x1b.baton.wire.v1.ArchivedFileR\x04runs\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x16\n" +
+	"\x06pruned\x18\x05 \x01(\x04R\x06pruned\x12\x1f\n" +
+	"\vbase_wanted\x18\x06 \x01(\x04R\n" +
+	"baseWanted\x122\n" +
+	"\x06losses\x18\a \x03(\v2\x1a.baton.wire.v1.ArchiveSpanR\x06losses\x121\n" +
+	"\x05clock\x18\b \x01(\v2\x1b.baton.wire.v1.ArchiveClockR\x05clock\"\x87\x01\n" +
+	"\vArchiveSpan\x12\x1d\n" +
+	"\n" +
+	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12 \n" +
+	"\ffrom_unix_us\x18\x02 \x01(\x03R\n" +
+	"fromUnixUs\x12\x19\n" +
+	"\bto_index\x18\x03 \x01(\x04R\atoIndex\x12\x1c\n" +
+	"\n" +
+	"to_unix_us\x18\x04 \x01(\x03R\btoUnixUs\"\xd3\x01\n" +
+	"\fArchiveClock\x12\x1b\n" +
+	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\"\n" +
+	"\rfloor_unix_us\x18\x02 \x01(\x03R\vfloorUnixUs\x120\n" +
+	"\x06doubts\x18\x03 \x03(\v2\x18.baton.wire.v1.TimeDoubtR\x06doubts\x12,\n" +
+	"\x04open\x18\x04 \x01(\v2\x18.baton.wire.v1.TimeDoubtR\x04open\x12\"\n" +
+	"\ropen_since_us\x18\x05 \x01(\x04R\vopenSinceUs\"u\n" +
+	"\tTimeDoubt\x12 \n" +
+	"\ffrom_unix_us\x18\x01 \x01(\x03R\n" +
+	"fromUnixUs\x12\x1c\n" +
+	"\n" +
+	"to_unix_us\x18\x02 \x01(\x03R\btoUnixUs\x12(\n" +
+	"\x10former_offset_us\x18\x03 \x01(\x03R\x0eformerOffsetUs\"\xde\x01\n" +
+	"\x11ArchiveInspection\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x122\n" +
+	"\x06losses\x18\x02 \x03(\v2\x1a.baton.wire.v1.ArchiveSpanR\x06losses\x12\x1d\n" +
+	"\n" +
+	"needs_base\x18\x03 \x01(\bR\tneedsBase\x12.\n" +
+	"\x13unprotected_unix_us\x18\x04 \x01(\x03R\x11unprotectedUnixUs\x12\x16\n" +
+	"\x06pruned\x18\x05 \x01(\x04R\x06pruned\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\"\x9c\x03\n" +
 	"\vNoteArchive\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x127\n" +
 	"\asegment\x18\x02 \x01(\v2\x1b.baton.wire.v1.ArchivedFileH\x00R\asegment\x121\n" +
 	"\x04base\x18\x03 \x01(\v2\x1b.baton.wire.v1.ArchivedFileH\x00R\x04base\x12\x1d\n" +
 	"\tgap_until\x18\x04 \x01(\x04H\x00R\bgapUntil\x12\x18\n" +
-	"\x06wanted\x18\x05 \x01(\bH\x00R\x06wantedB\x06\n" +
-	"\x04kind\"g\n" +
+	"\x06wanted\x18\x05 \x01(\bH\x00R\x06wanted\x12<\n" +
+	"\bmanifest\x18\x06 \x01(\v2\x1e.baton.wire.v1.ArchiveManifestH\x00R\bmanifest\x12B\n" +
+	"\n" +
+	"inspection\x18\a \x01(\v2 .baton.wire.v1.ArchiveInspectionH\x00R\n" +
+	"inspection\x12!\n" +
+	"\vbase_wanted\x18\b \x01(\bH\x00R\n" +
+	"baseWanted\x12%\n" +
+	"\rfollow_clocks\x18\t \x01(\bH\x00R\ffollowClocksB\x06\n" +
+	"\x04kind\"\x8b\x01\n" +
 	"\fArchivedFile\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x17\n" +
 	"\aunix_us\x18\x03 \x01(\x03R\x06unixUs\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\"\xb0\x01\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\"\n" +
+	"\rentry_time_us\x18\x05 \x01(\x04R\ventryTimeUs\"\xb0\x01\n" +
 	"\rSegmentRecord\x123\n" +
 	"\x05begin\x18\x01 \x01(\v2\x1b.baton.wire.v1.SegmentBeginH\x00R\x05begin\x123\n" +
 	"\x05entry\x18\x02 \x01(\v2\x1b.baton.wire.v1.SegmentEntryH\x00R\x05entry\x12-\n" +
@@ -17659,7 +18184,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\x12%\n" +
 	"\x0eitem_bytes_max\x18\xdc\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
-	"\x0ferase_within_us\x18\xdd\x01 \x01(\x04R\reraseWithinUs\"\xd7\x01\n" +
+	"\x0ferase_within_us\x18\xdd\x01 \x01(\x04R\reraseWithinUs\"\xf8\x01\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -17667,11 +18192,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"pending_us\x18\x04 \x01(\x04R\tpendingUs\x12(\n" +
 	"\x10pending_since_us\x18\x05 \x01(\x04R\x0ependingSinceUs\x12-\n" +
-	"\x05jumps\x18\x06 \x03(\v2\x17.baton.wire.v1.TimeJumpR\x05jumps\"S\n" +
+	"\x05jumps\x18\x06 \x03(\v2\x17.baton.wire.v1.TimeJumpR\x05jumps\x12\x1f\n" +
+	"\vrestored_us\x18\a \x01(\x04R\n" +
+	"restoredUs\"t\n" +
 	"\bTimeJump\x12\x19\n" +
 	"\bsince_us\x18\x01 \x01(\x04R\asinceUs\x12\x17\n" +
 	"\afrom_us\x18\x02 \x01(\x04R\x06fromUs\x12\x13\n" +
-	"\x05to_us\x18\x03 \x01(\x04R\x04toUs\"\xa6\x01\n" +
+	"\x05to_us\x18\x03 \x01(\x04R\x04toUs\x12\x1f\n" +
+	"\vrestored_us\x18\x04 \x01(\x04R\n" +
+	"restoredUs\"\xa6\x01\n" +
 	"\vOperatorAct\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x10\n" +
 	"\x03act\x18\x02 \x01(\tR\x03act\x12\x16\n" +
@@ -18265,214 +18794,219 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 190)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 195)
 var file_wire_log_proto_goTypes = []any{
-	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
-	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
-	(Reason)(0),              // 2: baton.wire.v1.Reason
-	(JumpDecision)(0),        // 3: baton.wire.v1.JumpDecision
-	(JobKind)(0),             // 4: baton.wire.v1.JobKind
-	(JobState)(0),            // 5: baton.wire.v1.JobState
-	(Placement)(0),           // 6: baton.wire.v1.Placement
-	(KeyKind)(0),             // 7: baton.wire.v1.KeyKind
-	(KeyOpKind)(0),           // 8: baton.wire.v1.KeyOpKind
-	(TokenRole)(0),           // 9: baton.wire.v1.TokenRole
-	(Phase)(0),               // 10: baton.wire.v1.Phase
-	(CellState)(0),           // 11: baton.wire.v1.CellState
-	(ResolveFailure_Step)(0), // 12: baton.wire.v1.ResolveFailure.Step
-	(*Entry)(nil),            // 13: baton.wire.v1.Entry
-	(*Command)(nil),          // 14: baton.wire.v1.Command
-	(*Result)(nil),           // 15: baton.wire.v1.Result
-	(*Location)(nil),         // 16: baton.wire.v1.Location
-	(*Expulsions)(nil),       // 17: baton.wire.v1.Expulsions
-	(*Owner)(nil),            // 18: baton.wire.v1.Owner
-	(*Endpoint)(nil),         // 19: baton.wire.v1.Endpoint
-	(*InitCluster)(nil),      // 20: baton.wire.v1.InitCluster
-	(*SetLease)(nil),         // 21: baton.wire.v1.SetLease
-	(*RegisterWorker)(nil),   // 22: baton.wire.v1.RegisterWorker
-	(*Place)(nil),            // 23: baton.wire.v1.Place
-	(*FenceWorker)(nil),      // 24: baton.wire.v1.FenceWorker
-	(*SetWorkerState)(nil),   // 25: baton.wire.v1.SetWorkerState
-	(*RemoveWorker)(nil),     // 26: baton.wire.v1.RemoveWorker
-	(*OpenSession)(nil),      // 27: baton.wire.v1.OpenSession
-	(*Attach)(nil),           // 28: baton.wire.v1.Attach
-	(*Detach)(nil),           // 29: baton.wire.v1.Detach
-	(*Claim)(nil),            // 30: baton.wire.v1.Claim
-	(*Change)(nil),           // 31: baton.wire.v1.Change
-	(*Collection)(nil),       // 32: baton.wire.v1.Collection
-	(*CollectionChange)(nil), // 33: baton.wire.v1.CollectionChange
-	(*ItemChange)(nil),       // 34: baton.wire.v1.ItemChange
-	(*Replaced)(nil),         // 35: baton.wire.v1.Replaced
-	(*Read)(nil),             // 36: baton.wire.v1.Read
-	(*Page)(nil),             // 37: baton.wire.v1.Page
-	(*Reply)(nil),            // 38: baton.wire.v1.Reply
-	(*KeyedCall)(nil),        // 39: baton.wire.v1.KeyedCall
-	(*Write)(nil),            // 40: baton.wire.v1.Write
-	(*ClientOrigin)(nil),     // 41: baton.wire.v1.ClientOrigin
-	(*NodeOrigin)(nil),       // 42: baton.wire.v1.NodeOrigin
-	(*TimerOrigin)(nil),      // 43: baton.wire.v1.TimerOrigin
-	(*Delivery)(nil),         // 44: baton.wire.v1.Delivery
-	(*HookOrigin)(nil),       // 45: baton.wire.v1.HookOrigin
-	(*Message)(nil),          // 46: baton.wire.v1.Message
-	(*MessageOpen)(nil),      // 47: baton.wire.v1.MessageOpen
-	(*Member)(nil),           // 48: baton.wire.v1.Member
-	(*MemberChange)(nil),     // 49: baton.wire.v1.MemberChange
-	(*TimerID)(nil),          // 50: baton.wire.v1.TimerID
-	(*Timer)(nil),            // 51: baton.wire.v1.Timer
-	(*TimerChange)(nil),      // 52: baton.wire.v1.TimerChange
-	(*Attempt)(nil),          // 53: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),       // 54: baton.wire.v1.AttemptRef
-	(*TimerState)(nil),       // 55: baton.wire.v1.TimerState
-	(*TaskLosses)(nil),       // 56: baton.wire.v1.TaskLosses
-	(*KeptFailure)(nil),      // 57: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),   // 58: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),       // 59: baton.wire.v1.TaskReport
-	(*TaskCall)(nil),         // 60: baton.wire.v1.TaskCall
-	(*Cancel)(nil),           // 61: baton.wire.v1.Cancel
-	(*Ack)(nil),              // 62: baton.wire.v1.Ack
-	(*CloseSession)(nil),     // 63: baton.wire.v1.CloseSession
-	(*CloseUnowned)(nil),     // 64: baton.wire.v1.CloseUnowned
-	(*BeginRestore)(nil),     // 65: baton.wire.v1.BeginRestore
-	(*StageRestore)(nil),     // 66: baton.wire.v1.StageRestore
-	(*RestorePage)(nil),      // 67: baton.wire.v1.RestorePage
-	(*EndRestore)(nil),       // 68: baton.wire.v1.EndRestore
-	(*BindClose)(nil),        // 69: baton.wire.v1.BindClose
-	(*Assign)(nil),           // 70: baton.wire.v1.Assign
-	(*Inherit)(nil),          // 71: baton.wire.v1.Inherit
-	(*Expire)(nil),           // 72: baton.wire.v1.Expire
-	(*BeginMigration)(nil),   // 73: baton.wire.v1.BeginMigration
-	(*Label)(nil),            // 74: baton.wire.v1.Label
-	(*CommitPivot)(nil),      // 75: baton.wire.v1.CommitPivot
-	(*BatchedPivot)(nil),     // 76: baton.wire.v1.BatchedPivot
-	(*AbortMigration)(nil),   // 77: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 78: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 79: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 80: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),       // 81: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),       // 82: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),       // 83: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 84: baton.wire.v1.Locate
-	(*Tick)(nil),             // 85: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 86: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 87: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 88: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 89: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 90: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 91: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 92: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 93: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 94: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 95: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 96: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 97: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 98: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 99: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 100: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 101: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 102: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 103: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 104: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 105: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 106: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 107: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 108: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 109: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 110: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 111: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),            // 112: baton.wire.v1.Maker
-	(*Trust)(nil),            // 113: baton.wire.v1.Trust
-	(*Credential)(nil),       // 114: baton.wire.v1.Credential
-	(*Succession)(nil),       // 115: baton.wire.v1.Succession
-	(*SealedKeys)(nil),       // 116: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),     // 117: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),     // 118: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),      // 119: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),  // 120: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),  // 121: baton.wire.v1.ArchiveProgress
-	(*NoteArchive)(nil),      // 122: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),     // 123: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),    // 124: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),     // 125: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),     // 126: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),       // 127: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),         // 128: baton.wire.v1.SetTrust
-	(*LockOut)(nil),          // 129: baton.wire.v1.LockOut
-	(*KeptBackupParts)(nil),  // 130: baton.wire.v1.KeptBackupParts
-	(*RevokeAPIToken)(nil),   // 131: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 132: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 133: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 134: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 135: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 136: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 137: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 138: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 139: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 140: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 141: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 142: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 143: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 144: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 145: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 146: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 147: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 148: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 149: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 150: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 151: baton.wire.v1.Migration
-	(*Job)(nil),              // 152: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 153: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 154: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 155: baton.wire.v1.Revocation
-	(*Row)(nil),              // 156: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 157: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 158: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 159: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 160: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 161: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 162: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 163: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 164: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 165: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 166: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 167: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 168: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 169: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 170: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 171: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 172: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 173: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 174: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 175: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 176: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 177: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 178: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 179: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 180: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 181: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 182: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 183: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 184: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 185: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 186: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 187: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 188: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 189: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 190: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 191: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 192: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 193: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 194: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 195: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 196: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 197: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 198: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),     // 199: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),     // 200: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),          // 201: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),     // 202: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 203: baton.wire.v1.Code
-	(*Login)(nil),            // 204: baton.wire.v1.Login
-	(Permission)(0),          // 205: baton.wire.v1.Permission
+	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
+	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
+	(Reason)(0),               // 2: baton.wire.v1.Reason
+	(JumpDecision)(0),         // 3: baton.wire.v1.JumpDecision
+	(JobKind)(0),              // 4: baton.wire.v1.JobKind
+	(JobState)(0),             // 5: baton.wire.v1.JobState
+	(Placement)(0),            // 6: baton.wire.v1.Placement
+	(KeyKind)(0),              // 7: baton.wire.v1.KeyKind
+	(KeyOpKind)(0),            // 8: baton.wire.v1.KeyOpKind
+	(TokenRole)(0),            // 9: baton.wire.v1.TokenRole
+	(Phase)(0),                // 10: baton.wire.v1.Phase
+	(CellState)(0),            // 11: baton.wire.v1.CellState
+	(ResolveFailure_Step)(0),  // 12: baton.wire.v1.ResolveFailure.Step
+	(*Entry)(nil),             // 13: baton.wire.v1.Entry
+	(*Command)(nil),           // 14: baton.wire.v1.Command
+	(*Result)(nil),            // 15: baton.wire.v1.Result
+	(*Location)(nil),          // 16: baton.wire.v1.Location
+	(*Expulsions)(nil),        // 17: baton.wire.v1.Expulsions
+	(*Owner)(nil),             // 18: baton.wire.v1.Owner
+	(*Endpoint)(nil),          // 19: baton.wire.v1.Endpoint
+	(*InitCluster)(nil),       // 20: baton.wire.v1.InitCluster
+	(*SetLease)(nil),          // 21: baton.wire.v1.SetLease
+	(*RegisterWorker)(nil),    // 22: baton.wire.v1.RegisterWorker
+	(*Place)(nil),             // 23: baton.wire.v1.Place
+	(*FenceWorker)(nil),       // 24: baton.wire.v1.FenceWorker
+	(*SetWorkerState)(nil),    // 25: baton.wire.v1.SetWorkerState
+	(*RemoveWorker)(nil),      // 26: baton.wire.v1.RemoveWorker
+	(*OpenSession)(nil),       // 27: baton.wire.v1.OpenSession
+	(*Attach)(nil),            // 28: baton.wire.v1.Attach
+	(*Detach)(nil),            // 29: baton.wire.v1.Detach
+	(*Claim)(nil),             // 30: baton.wire.v1.Claim
+	(*Change)(nil),            // 31: baton.wire.v1.Change
+	(*Collection)(nil),        // 32: baton.wire.v1.Collection
+	(*CollectionChange)(nil),  // 33: baton.wire.v1.CollectionChange
+	(*ItemChange)(nil),        // 34: baton.wire.v1.ItemChange
+	(*Replaced)(nil),          // 35: baton.wire.v1.Replaced
+	(*Read)(nil),              // 36: baton.wire.v1.Read
+	(*Page)(nil),              // 37: baton.wire.v1.Page
+	(*Reply)(nil),             // 38: baton.wire.v1.Reply
+	(*KeyedCall)(nil),         // 39: baton.wire.v1.KeyedCall
+	(*Write)(nil),             // 40: baton.wire.v1.Write
+	(*ClientOrigin)(nil),      // 41: baton.wire.v1.ClientOrigin
+	(*NodeOrigin)(nil),        // 42: baton.wire.v1.NodeOrigin
+	(*TimerOrigin)(nil),       // 43: baton.wire.v1.TimerOrigin
+	(*Delivery)(nil),          // 44: baton.wire.v1.Delivery
+	(*HookOrigin)(nil),        // 45: baton.wire.v1.HookOrigin
+	(*Message)(nil),           // 46: baton.wire.v1.Message
+	(*MessageOpen)(nil),       // 47: baton.wire.v1.MessageOpen
+	(*Member)(nil),            // 48: baton.wire.v1.Member
+	(*MemberChange)(nil),      // 49: baton.wire.v1.MemberChange
+	(*TimerID)(nil),           // 50: baton.wire.v1.TimerID
+	(*Timer)(nil),             // 51: baton.wire.v1.Timer
+	(*TimerChange)(nil),       // 52: baton.wire.v1.TimerChange
+	(*Attempt)(nil),           // 53: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),        // 54: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),        // 55: baton.wire.v1.TimerState
+	(*TaskLosses)(nil),        // 56: baton.wire.v1.TaskLosses
+	(*KeptFailure)(nil),       // 57: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),    // 58: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),        // 59: baton.wire.v1.TaskReport
+	(*TaskCall)(nil),          // 60: baton.wire.v1.TaskCall
+	(*Cancel)(nil),            // 61: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 62: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 63: baton.wire.v1.CloseSession
+	(*CloseUnowned)(nil),      // 64: baton.wire.v1.CloseUnowned
+	(*BeginRestore)(nil),      // 65: baton.wire.v1.BeginRestore
+	(*StageRestore)(nil),      // 66: baton.wire.v1.StageRestore
+	(*RestorePage)(nil),       // 67: baton.wire.v1.RestorePage
+	(*EndRestore)(nil),        // 68: baton.wire.v1.EndRestore
+	(*BindClose)(nil),         // 69: baton.wire.v1.BindClose
+	(*Assign)(nil),            // 70: baton.wire.v1.Assign
+	(*Inherit)(nil),           // 71: baton.wire.v1.Inherit
+	(*Expire)(nil),            // 72: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 73: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 74: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 75: baton.wire.v1.CommitPivot
+	(*BatchedPivot)(nil),      // 76: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),    // 77: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 78: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 79: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),             // 80: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),        // 81: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),        // 82: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 83: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 84: baton.wire.v1.Locate
+	(*Tick)(nil),              // 85: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 86: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 87: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 88: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 89: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 90: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 91: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 92: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 93: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 94: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 95: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 96: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 97: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 98: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 99: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 100: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 101: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 102: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 103: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 104: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 105: baton.wire.v1.SetLimits
+	(*Quota)(nil),             // 106: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 107: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 108: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 109: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 110: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 111: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 112: baton.wire.v1.Maker
+	(*Trust)(nil),             // 113: baton.wire.v1.Trust
+	(*Credential)(nil),        // 114: baton.wire.v1.Credential
+	(*Succession)(nil),        // 115: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 116: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 117: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 118: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 119: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 120: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 121: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 122: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 123: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 124: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 125: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 126: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 127: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 128: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 129: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 130: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 131: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 132: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 133: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 134: baton.wire.v1.LockOut
+	(*KeptBackupParts)(nil),   // 135: baton.wire.v1.KeptBackupParts
+	(*RevokeAPIToken)(nil),    // 136: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 137: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 138: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 139: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 140: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 141: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 142: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 143: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 144: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 145: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 146: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 147: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 148: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 149: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 150: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 151: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 152: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 153: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 154: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 155: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 156: baton.wire.v1.Migration
+	(*Job)(nil),               // 157: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 158: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 159: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 160: baton.wire.v1.Revocation
+	(*Row)(nil),               // 161: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 162: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 163: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 164: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 165: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 166: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 167: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 168: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 169: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 170: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 171: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 172: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 173: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 174: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 175: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 176: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 177: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 178: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 179: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 180: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 181: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 182: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 183: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 184: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 185: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 186: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 187: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 188: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 189: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 190: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 191: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 192: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 193: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 194: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 195: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 196: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 197: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 198: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 199: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 200: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 201: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 202: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 203: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 204: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 205: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 206: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 207: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 208: baton.wire.v1.Code
+	(*Login)(nil),             // 209: baton.wire.v1.Login
+	(Permission)(0),           // 210: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -18507,72 +19041,72 @@ var file_wire_log_proto_depIdxs = []int32{
 	94,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
 	95,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
 	120, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	122, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	127, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
 	71,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
 	96,  // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	105, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
 	108, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	136, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	134, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	141, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	139, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
 	109, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	132, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	133, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	137, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	138, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	79,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
 	86,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
 	111, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	131, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	160, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	180, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	181, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	182, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	183, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	184, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	185, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	186, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	187, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	188, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	189, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	190, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	191, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	192, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	193, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	194, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	195, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	197, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	198, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	136, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	165, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	185, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	186, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	187, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	188, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	189, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	190, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	191, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	192, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	193, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	194, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	195, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	196, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	197, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	198, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	199, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	200, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	202, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	203, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	69,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
 	80,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	177, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	176, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	182, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	181, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
 	81,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
 	82,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	64,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
 	65,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
 	66,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	68,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	128, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	199, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	200, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	203, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	133, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	204, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	205, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	208, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	150, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	151, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	155, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	156, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	152, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	157, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	99,  // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	172, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	177, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	203, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	208, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	179, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	184, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	204, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	209, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
@@ -18580,7 +19114,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	54,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	203, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	208, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	41,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	42,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -18597,8 +19131,8 @@ var file_wire_log_proto_depIdxs = []int32{
 	39,  // 119: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
 	54,  // 120: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
 	50,  // 121: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	203, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	203, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	208, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	208, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
 	47,  // 124: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
 	48,  // 125: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
 	1,   // 126: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
@@ -18628,7 +19162,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	31,  // 150: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
 	52,  // 151: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
 	33,  // 152: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	155, // 153: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	160, // 153: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
 	39,  // 154: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
 	18,  // 155: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
 	88,  // 156: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
@@ -18654,11 +19188,11 @@ var file_wire_log_proto_depIdxs = []int32{
 	5,   // 176: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	87,  // 177: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	5,   // 178: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	203, // 179: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	208, // 179: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
 	112, // 180: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
 	97,  // 181: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	8,   // 182: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	203, // 183: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	208, // 183: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	98,  // 184: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	98,  // 185: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
 	102, // 186: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
@@ -18668,7 +19202,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	106, // 190: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
 	107, // 191: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
 	9,   // 192: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	205, // 193: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	210, // 193: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
 	106, // 194: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
 	110, // 195: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
 	112, // 196: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
@@ -18679,120 +19213,130 @@ var file_wire_log_proto_depIdxs = []int32{
 	119, // 201: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
 	117, // 202: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
 	112, // 203: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	123, // 204: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	123, // 205: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	125, // 206: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	126, // 207: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	127, // 208: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	113, // 209: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	129, // 210: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	92,  // 211: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	130, // 212: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
-	18,  // 213: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	202, // 214: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 215: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	143, // 216: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	140, // 217: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	106, // 218: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 219: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	138, // 220: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	139, // 221: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	142, // 222: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 223: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 224: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 225: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 226: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	146, // 227: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 228: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 229: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	145, // 230: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 231: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	147, // 232: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	148, // 233: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	149, // 234: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 235: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 236: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 237: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 238: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 239: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 240: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 241: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 242: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 243: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 244: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 245: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	87,  // 246: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 247: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	203, // 248: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	153, // 249: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	88,  // 250: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 251: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	203, // 252: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	158, // 253: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	156, // 254: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	107, // 255: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	103, // 256: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	101, // 257: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	100, // 258: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	159, // 259: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 260: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	163, // 261: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	161, // 262: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	162, // 263: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	162, // 264: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	164, // 265: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	161, // 266: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	170, // 267: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	144, // 268: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	166, // 269: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	143, // 270: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	110, // 271: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	113, // 272: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	106, // 273: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 274: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	107, // 275: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	117, // 276: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	155, // 277: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	165, // 278: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	190, // 279: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	169, // 280: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	171, // 281: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	172, // 282: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	203, // 283: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 284: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 285: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	155, // 286: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 287: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	156, // 288: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	156, // 289: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	162, // 290: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	162, // 291: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 292: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	165, // 293: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	167, // 294: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	162, // 295: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	162, // 296: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	162, // 297: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	178, // 298: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	173, // 299: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	174, // 300: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	156, // 301: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	155, // 302: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	175, // 303: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	162, // 304: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	162, // 305: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	162, // 306: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 307: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	172, // 308: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	165, // 309: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	170, // 310: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	196, // 311: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	165, // 312: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	313, // [313:313] is the sub-list for method output_type
-	313, // [313:313] is the sub-list for method input_type
-	313, // [313:313] is the sub-list for extension type_name
-	313, // [313:313] is the sub-list for extension extendee
-	0,   // [0:313] is the sub-list for field type_name
+	122, // 204: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	128, // 205: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	128, // 206: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	123, // 207: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	124, // 208: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	125, // 209: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	125, // 210: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	123, // 211: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	128, // 212: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	128, // 213: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	122, // 214: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	126, // 215: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	130, // 216: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	131, // 217: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	132, // 218: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	113, // 219: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	134, // 220: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	92,  // 221: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	135, // 222: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
+	18,  // 223: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	207, // 224: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 225: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	148, // 226: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	145, // 227: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	106, // 228: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 229: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	143, // 230: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	144, // 231: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	147, // 232: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 233: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 234: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 235: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 236: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	151, // 237: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 238: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 239: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	150, // 240: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 241: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	152, // 242: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	153, // 243: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	154, // 244: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 245: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 246: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 247: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 248: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 249: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 250: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 251: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 252: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	74,  // 253: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 254: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 255: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	87,  // 256: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 257: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	208, // 258: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	158, // 259: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	88,  // 260: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 261: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	208, // 262: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	163, // 263: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	161, // 264: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	107, // 265: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	103, // 266: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	101, // 267: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	100, // 268: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	164, // 269: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 270: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	168, // 271: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	166, // 272: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	167, // 273: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	167, // 274: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	169, // 275: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	166, // 276: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	175, // 277: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	149, // 278: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	171, // 279: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	148, // 280: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	110, // 281: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	113, // 282: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	106, // 283: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 284: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	107, // 285: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	117, // 286: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	160, // 287: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	170, // 288: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	195, // 289: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	174, // 290: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	176, // 291: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	177, // 292: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	208, // 293: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 294: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 295: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	160, // 296: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 297: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	161, // 298: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	161, // 299: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	167, // 300: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	167, // 301: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 302: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	170, // 303: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	172, // 304: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	167, // 305: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	167, // 306: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	167, // 307: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	183, // 308: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	178, // 309: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	179, // 310: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	161, // 311: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	160, // 312: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	180, // 313: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	167, // 314: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	167, // 315: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	167, // 316: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 317: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	177, // 318: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	170, // 319: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	175, // 320: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	201, // 321: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	170, // 322: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	323, // [323:323] is the sub-list for method output_type
+	323, // [323:323] is the sub-list for method input_type
+	323, // [323:323] is the sub-list for extension type_name
+	323, // [323:323] is the sub-list for extension extendee
+	0,   // [0:323] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -18888,18 +19432,22 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[109].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[114].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
 		(*NoteArchive_Wanted)(nil),
+		(*NoteArchive_Manifest)(nil),
+		(*NoteArchive_Inspection)(nil),
+		(*NoteArchive_BaseWanted)(nil),
+		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[111].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[116].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[144].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[149].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -18914,7 +19462,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   190,
+			NumMessages:   195,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

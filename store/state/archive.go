@@ -24,22 +24,42 @@ func (r *Reader) BackupPolicy() *wire.BackupPolicy { return BackupPolicies.Get(r
 // target, or is paused.
 func (r *Reader) Archive() *wire.ArchiveProgress { return Archives.Get(r, nil) }
 
-// wallTrustedWithinUS is how many microseconds the leader's wall clock may differ from the time that the voters have
-// agreed on. Beyond that, UnixUSOf ignores the leader's clock.
-const wallTrustedWithinUS = 2_000_000
+// ClocksAgreeWithinUS is how many microseconds two sources of the time may differ, and still count as showing the same
+// time.
+const ClocksAgreeWithinUS = 2_000_000
 
-// UnixUSOf returns the Unix time, in microseconds, of a log entry that is close to the last applied one. The arguments
-// are the two times that the leader has stamped on the entry: log time without its jumps, and the leader's wall clock.
-// The result is the wall clock, which is more exact, unless it is far from the time that the voters' clocks have agreed
-// on. Then the result is the agreed time.
-func (r *Reader) UnixUSOf(entryTimeUS uint64, wallUS int64) int64 {
-	clock := r.WallClock()
-	agreed := int64(entryTimeUS) + clock.GetOffsetUs() + int64(clock.GetPendingUs())
-	if clock == nil || max(wallUS-agreed, agreed-wallUS) <= wallTrustedWithinUS {
-		return wallUS
-	}
-	return agreed
+// AreClose reports whether two times, or two offsets of clocks, differ by at most ClocksAgreeWithinUS.
+func AreClose(aUS, bUS int64) bool { return max(aUS-bUS, bUS-aUS) <= ClocksAgreeWithinUS }
+
+// ClocksOffsetUS returns the Unix time that the voters' clocks have last agreed on, minus the time of entries. It
+// includes a jump of log time that still waits for a decision.
+func (r *Reader) ClocksOffsetUS() int64 {
+	return r.WallClock().GetOffsetUs() + int64(r.WallClock().GetPendingUs())
 }
 
-// UnixUS returns the Unix time of the entry that is being applied.
-func (tx *Tx) UnixUS() int64 { return tx.UnixUSOf(tx.EntryTimeUS(), tx.wallUS) }
+// ArchiveTimeUS returns the time, in Unix microseconds, that the continuous backup gives a log entry which is close to
+// the last applied one. The arguments are the two times that the leader has stamped on the entry: log time without its
+// jumps, and the leader's wall clock.
+//
+// The result is the wall clock, which is more exact, unless it is far from the backup's own clock (see
+// store/archive_clock.go). A backup without a manifest goes by the voters' clocks instead.
+func (r *Reader) ArchiveTimeUS(entryTimeUS uint64, wallUS int64) int64 {
+	own := r.Archive().GetManifest().GetClock()
+	expected := int64(entryTimeUS) + r.ClocksOffsetUS()
+	switch {
+	case own != nil:
+		expected = int64(entryTimeUS) + own.OffsetUs
+	case r.WallClock() == nil:
+		return wallUS
+	}
+	if AreClose(wallUS, expected) {
+		expected = wallUS
+	}
+	if floor := own.GetFloorUnixUs(); floor != 0 {
+		return max(expected, floor)
+	}
+	return expected
+}
+
+// UnixUS returns the ArchiveTimeUS of the entry that is being applied.
+func (tx *Tx) UnixUS() int64 { return tx.ArchiveTimeUS(tx.EntryTimeUS(), tx.wallUS) }

@@ -96,6 +96,8 @@ type Session struct {
 	Change uint64
 	// ExpiresUS is the log time at which the TTL ends. Invariant: it is 0 exactly while IsInUse is true (S8).
 	ExpiresUS uint64
+	// spansRestore is set if ExpiresUS already includes the jump of log time that has followed a restore; see ExpiryOf.
+	spansRestore bool
 	// roused is set if a message has arrived while the session sleeps, so that the leader must give it an owner (D6).
 	roused  bool
 	Closing bool // a handler has closed the session
@@ -160,7 +162,7 @@ func (s *Session) code(c *table.Coder) {
 	c.Bool(&s.Shared)
 	c.Bool(&s.Disposable)
 	c.Bool(&s.Closing)
-	c.Bool(&s.roused)
+	c.Flags(&s.roused, &s.spansRestore)
 	table.List(c, &s.Windows, (*Window).code)
 	table.List(c, &s.Attachments, func(a *Attachment, c *table.Coder) {
 		c.Uint(&a.Number)
@@ -334,17 +336,49 @@ func (tx *Tx) dropSpaces(s *Session) {
 // began between the outage and the jump must not be shortened by the jump, so it restarts at the jump's end. That is
 // the case for the sessions whose clients were disconnected by the outage. The correction is computed here because the
 // jump cannot rewrite millions of sessions in one entry (S6).
+//
+// The first jump after a restore does not count for the TTLs that were running in the restored state. It moves their
+// ends by its length.
 func (r *Reader) ExpiryOf(s *Session) uint64 {
+	jumps := r.WallClock().GetJumps()
+	switch j := r.jumpAfterRestore(); {
+	case j == nil:
+	case s.spansRestore:
+		jumps = jumps[1:]
+	case TimeLeft(s.ExpiresUS, s.TTLUS) <= j.RestoredUs && j.RestoredUs < s.ExpiresUS:
+		return SaturatingAdd(s.ExpiresUS, j.ToUs-j.FromUs)
+	}
 	if s.ExpiresUS < s.TTLUS { // the TTL does not run, or it began in another cell before this log did
 		return s.ExpiresUS
 	}
 	start := s.ExpiresUS - s.TTLUS
-	for _, j := range r.WallClock().GetJumps() {
+	for _, j := range jumps {
 		if j.GetSinceUs() < start && start < j.GetToUs() {
 			start = j.GetToUs() + max(start, j.GetFromUs()) - j.GetFromUs() // keeps the clients' time to reconnect
 		}
 	}
 	return max(s.ExpiresUS, SaturatingAdd(start, s.TTLUS))
+}
+
+// jumpAfterRestore returns the jump of log time that has followed a restore, or nil. A restore forgets the earlier
+// jumps, so it can only be the first.
+func (r *Reader) jumpAfterRestore() *wire.TimeJump {
+	if jumps := r.WallClock().GetJumps(); len(jumps) > 0 && jumps[0].RestoredUs != 0 {
+		return jumps[0]
+	}
+	return nil
+}
+
+// CorrectExpiry stores the result of ExpiryOf in the session.
+func (r *Reader) CorrectExpiry(s *Session) {
+	s.ExpiresUS = r.ExpiryOf(s)
+	s.spansRestore = r.jumpAfterRestore() != nil
+}
+
+// PrepareExpiryForRestore makes the end of a session's TTL independent of the recorded jumps, which a restore forgets.
+func (r *Reader) PrepareExpiryForRestore(s *Session) {
+	s.ExpiresUS = r.ExpiryOf(s)
+	s.spansRestore = false
 }
 
 // ExpiredInOutage reports whether a session's TTL had ended by the time to which log time last jumped after an outage.

@@ -101,6 +101,22 @@ func (c *Coder) Bool(p *bool) {
 	}
 }
 
+// Flags encodes or decodes two booleans as one number. While second is false, the encoding is that of Bool(first).
+func (c *Coder) Flags(first, second *bool) {
+	var v uint64
+	if *first {
+		v |= 1
+	}
+	if *second {
+		v |= 2
+	}
+	c.Uint(&v)
+	if c.decoding {
+		*first = v&1 != 0
+		*second = v&2 != 0
+	}
+}
+
 // span decodes a length prefix, and advances over that many bytes. It returns their offsets [from, to) in c.buf.
 func (c *Coder) span() (from, to int) {
 	var n uint64

@@ -102,8 +102,8 @@ var clusterMutants = []Mutant{
 		Edits: []Edit{
 			{
 				"internal/leader/archiver/shipper.go",
-				"return name == file.Name() })\n\t\t}\n\t\treturn err",
-				"return name == file.Name() })\n\t\t}\n\t\treturn nil",
+				"return partial == name })\n\t\t}\n\t\treturn err",
+				"return partial == name })\n\t\t}\n\t\treturn nil",
 			},
 		},
 	},
@@ -124,7 +124,17 @@ var clusterMutants = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestArchiveIsKept",
 		Edits: []Edit{
-			{"internal/leader/archiver/keeper.go", "if !missedBefore {", "if !missedBefore || true {"},
+			{"internal/leader/archiver/inspector.go", "findsLoss && !in.missesFiles", "findsLoss"},
+		},
+	},
+	{
+		Name:      "a8-time-follows-steps",
+		Invariant: "A8",
+		Fault:     "entries get the leader's wall clock as their time, however wrong it is",
+		Package:   "test/sim",
+		Test:      "TestArchiveOutlastsClocksAndLosses",
+		Edits: []Edit{
+			{"internal/archive/replay.go", "st.ArchiveTimeUS(entry.GetTimeUs(), entry.GetWallUs())", "entry.GetWallUs()"},
 		},
 	},
 	{

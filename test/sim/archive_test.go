@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -38,6 +40,39 @@ const (
 type shakyTarget struct {
 	backup.Folder
 	mood atomic.Int32
+	// hidden, if set, has the names of the files that List and Open do not find.
+	hidden atomic.Pointer[[]string]
+}
+
+func (f *shakyTarget) isHidden(name string) bool {
+	hidden := f.hidden.Load()
+	return hidden != nil && slices.Contains(*hidden, name)
+}
+
+func (f *shakyTarget) List(ctx context.Context, prefix string) (map[string]int64, error) {
+	files, err := f.Folder.List(ctx, prefix)
+	maps.DeleteFunc(files, func(name string, _ int64) bool { return f.isHidden(name) })
+	return files, err
+}
+
+func (f *shakyTarget) Open(ctx context.Context, name string) (io.ReadCloser, int64, error) {
+	if f.isHidden(name) {
+		return nil, 0, fs.ErrNotExist
+	}
+	return f.Folder.Open(ctx, name)
+}
+
+// linkedTarget is a shakyTarget as one machine reaches it.
+type linkedTarget struct {
+	*shakyTarget
+	isCutOff func() bool
+}
+
+func (l linkedTarget) Put(ctx context.Context, name string, data io.Reader) error {
+	if l.isCutOff() {
+		return errors.New("no route to the target")
+	}
+	return l.shakyTarget.Put(ctx, name, data)
 }
 
 // String is no path, so that each node opens the target through Config.OpenBucket.
@@ -63,6 +98,10 @@ type archiveScene struct {
 	reader     archive.Reader
 	privateKey string
 	sessions   []string
+	// cutOff is the machine that cannot write to the target, or nil.
+	cutOff atomic.Pointer[machine]
+	// hasLosses is set by a scene that destroys files.
+	hasLosses bool
 }
 
 // withArchive calls play once the first base is written. Afterwards it verifies the archive, and returns it.
@@ -72,16 +111,19 @@ func withArchive(t *testing.T, seed uint64, backups server.Backups, play func(*a
 	publicKeys, err := backup.ParsePublicKeys(public)
 	rig.Must(t, err)
 	a := &archiveScene{target: &shakyTarget{Folder: backup.Folder(t.TempDir())}, privateKey: private}
-	a.reader.Target, backups.To = a.target, a.target
+	a.reader.Target = a.target
 	a.reader.Keys, err = backup.ParsePrivateKeys(strings.NewReader(private))
 	rig.Must(t, err)
 	prepare := func(w *world) {
 		w.useTrueRates()
 		w.configure = func(m *machine, cfg *server.Config) {
+			target := linkedTarget{a.target, func() bool { return a.cutOff.Load() == m }}
 			if m == w.machines[0] {
-				cfg.Backups, cfg.BackupKeys = &backups, publicKeys
+				own := backups
+				own.To = target
+				cfg.Backups, cfg.BackupKeys = &own, publicKeys
 			}
-			cfg.OpenBucket = func(string, string) (backup.Target, error) { return a.target, nil }
+			cfg.OpenBucket = func(string, string) (backup.Target, error) { return target, nil }
 		}
 	}
 	preparedScene(t, seed, lightLAN, prepare, func(s *stage) {
@@ -96,7 +138,13 @@ func withArchive(t *testing.T, seed uint64, backups server.Backups, play func(*a
 		play(a)
 	})
 	cluster := a.list(t)
-	rig.Must(t, a.reader.Verify(t.Context(), cluster, func(v archive.Verified) { t.Logf("%+v", v) }))
+	faults, err := a.reader.Verify(t.Context(), cluster, func(v archive.Verified) { t.Logf("%+v", v) })
+	rig.Must(t, err)
+	for _, f := range faults {
+		if !a.hasLosses || f.Until.IsZero() {
+			t.Errorf("the verification finds %+v", f)
+		}
+	}
 	return a, cluster
 }
 
@@ -342,11 +390,12 @@ func TestArchiveIsKept(t *testing.T) {
 		) // no base is due for its age
 		rig.Must(a.t, err)
 		time.Sleep(2 * time.Second)
+		a.hasLosses = true
 		rig.Must(a.t, os.RemoveAll(string(a.target.Folder)))
 		rig.Must(a.t, a.admin.TransferLeader(a.c.within(patience)))
 		a.awaitBackup("new base", func(b admin.BackupStatus) bool {
 			chains, _ := archive.List(context.Background(), a.target, archive.NamePrefix)
-			return len(chains) > 0 && len(chains[0].Bases) > 0
+			return len(chains) > 0 && len(chains[0].Bases) > 0 && len(b.Losses) > 0
 		})
 		a.awaitShipped()
 	})

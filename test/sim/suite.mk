@@ -29,8 +29,8 @@ sim-cells: ## one cell grows to three and shrinks back in virtual time, with a f
 	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run 'TestCellsGrowAndShrink$$|TestCellIsRestored' ./test/sim
 
 .PHONY: sim-archive
-sim-archive: ## the continuous backup of two cells is restored to random indexes, after kills, handoffs and failures of its target; simulated, SEEDS=…
-	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run TestArchiveReplaysToAnyIndex ./test/sim
+sim-archive: ## the continuous backup is restored to random moments, after kills, handoffs, steps of the clocks, and a target that fails and loses files; simulated, SEEDS=…
+	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run 'TestArchiveReplaysToAnyIndex|TestArchiveOutlastsClocksAndLosses' ./test/sim
 
 .PHONY: test-zones
 test-zones: ## five nodes, and two cells, lose each of three zones under load, before and after all machines are replaced; simulated, SEEDS=…

@@ -14,7 +14,7 @@ import (
 )
 
 // upgradeWithBackups: the nodes keep the flags that the release's Helm chart passes. The chain that the release has begun goes on
-// through the upgrade, under the same policy, and can be restored.
+// through the upgrade, under the same policy, and can be restored to moments on both sides of it.
 func upgradeWithBackups(t *testing.T, release, next string) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
@@ -25,9 +25,11 @@ func upgradeWithBackups(t *testing.T, release, next string) {
 	rig.Must(t, err)
 	defer client.Close()
 	var chain string
+	var moments []time.Time // after each session
 	openAndAwaitUpload := func(what string) {
 		_, err := client.Open(ctx, baton.OpenOptions{TTL: time.Hour})
 		rig.Must(t, err)
+		moments = append(moments, time.Now().Truncate(time.Millisecond).Add(time.Millisecond))
 		rig.Await(t, what, func() error {
 			st, err := c.Status(ctx)
 			b := st.Backup
@@ -41,20 +43,24 @@ func upgradeWithBackups(t *testing.T, release, next string) {
 			return nil
 		})
 	}
+	openAndAwaitUpload("the first base")
 	openAndAwaitUpload("an upload of the release")
 	c.restart(next, c.Nodes...)
 	openAndAwaitUpload("an upload of this build")
 	rig.Must(t, c.finalize())
 	openAndAwaitUpload("an upload after the finalization")
+	run(t, ".", next, "snapshot", "base", "--addr", c.Nodes[0].Mgmt, "--pki", c.PKI)
 	c.Stop(false)
 
 	run(t, ".", next, "snapshot", "verify", string(dir))
-	restored, err := server.RestoreAt(
-		ctx,
-		server.NewCluster{Name: "n1", PKI: c.PKI, Data: t.TempDir(), MgmtAddr: c.Nodes[0].Mgmt},
-		server.Moment{Target: dir},
-	)
-	if err != nil || restored.Sessions != 3 {
-		t.Errorf("the chain restores %+v: %v", restored, err)
+	for sessions, at := range map[int]time.Time{2: moments[1], 3: moments[2], 4: {}} {
+		restored, err := server.RestoreAt(
+			ctx,
+			server.NewCluster{Name: "n1", PKI: c.PKI, Data: t.TempDir(), MgmtAddr: c.Nodes[0].Mgmt},
+			server.Moment{Target: dir, Time: at},
+		)
+		if err != nil || int(restored.Sessions) != sessions {
+			t.Errorf("the chain restores %+v, want %d sessions: %v", restored, sessions, err)
+		}
 	}
 }

@@ -5,6 +5,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -42,11 +43,21 @@ type State interface {
 	HashAt(index uint64) (hash, at uint64, ok bool)
 }
 
+// Voters gives the leader access to the other voters of its cell.
+type Voters interface {
+	// Others returns their ids.
+	Others() []string
+	// Probe calls ProbeNow on a voter, and gives up after a little more than ProbeTimeout.
+	Probe(ctx context.Context, id string) error
+	TransferLeadershipTo(ctx context.Context, id string) error
+}
+
 // Config holds the dependencies of an Archiver. All fields are required.
 type Config struct {
-	Name  string // of this node
-	Log   Log
-	State State
+	Name   string // of this node
+	Log    Log
+	State  State
+	Voters Voters
 	// OpenTarget returns the target of a policy, with this node's credentials.
 	OpenTarget func(*wire.BackupPolicy) (backup.Target, error)
 	// OpenBase returns the present state as a backup, encrypted as the policy says. The caller closes it. The plain content
@@ -63,6 +74,7 @@ type Archiver struct {
 	cfg     *Config
 	backlog *backlog
 	prober  *prober
+	monitor *monitor
 	// Segments and bases have their own connections, so that a long base delays no segment.
 	segments, bases *connection
 	terms           atomic.Int32 // the calls of Lead in progress
@@ -70,7 +82,7 @@ type Archiver struct {
 
 // New returns an Archiver. It starts no goroutine: see Lead and Probe.
 func New(cfg Config) *Archiver {
-	return &Archiver{
+	a := &Archiver{
 		cfg:     &cfg,
 		backlog: &backlog{log: cfg.Log},
 		prober:  &prober{cfg: &cfg, to: newConnection(&cfg, "this node could not write backups if it were the leader")},
@@ -80,22 +92,37 @@ func New(cfg Config) *Archiver {
 		),
 		bases: newConnection(&cfg, "a base of the backup was not written, or old files were not deleted"),
 	}
+	a.monitor = &monitor{cfg: &cfg, problem: a.problem, probe: a.ProbeNow}
+	return a
 }
 
 // Lead writes the archive until term ends. A target that hangs does not delay its return.
 func (a *Archiver) Lead(term context.Context) {
 	a.terms.Add(1)
 	defer a.terms.Add(-1)
-	var both sync.WaitGroup
-	both.Go(func() { (&shipper{cfg: a.cfg, to: a.segments, backlog: a.backlog}).run(term) })
-	both.Go(func() { (&keeper{cfg: a.cfg, to: a.bases}).run(term) })
-	both.Wait()
+	var tasks sync.WaitGroup
+	tasks.Go(func() { (&shipper{cfg: a.cfg, to: a.segments, backlog: a.backlog}).run(term) })
+	tasks.Go(func() { newKeeper(a.cfg, a.bases).run(term) })
+	tasks.Go(func() { a.monitor.run(term) })
+	tasks.Wait()
 	a.segments.clearProblem()
 	a.bases.clearProblem()
 }
 
 // Probe checks from time to time that this node can write to the target, until ctx ends.
 func (a *Archiver) Probe(ctx context.Context) { a.prober.run(ctx) }
+
+// ProbeNow checks once that this node can write to the target. It gives up after ProbeTimeout.
+func (a *Archiver) ProbeNow(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
+	defer cancel()
+	return a.prober.probeOnce(ctx, a.cfg.view())
+}
+
+// problem returns why the leader's last upload or inspection under a policy has failed, or "".
+func (a *Archiver) problem(p *wire.BackupPolicy) string {
+	return cmp.Or(a.segments.problem(p), a.bases.problem(p))
+}
 
 // Status returns this node's view of its cell's archive, or the zero value if the policy has no target, or is paused.
 func (a *Archiver) Status() admin.BackupStatus {
@@ -104,10 +131,11 @@ func (a *Archiver) Status() admin.BackupStatus {
 		return admin.BackupStatus{}
 	}
 	chain := admin.ChainStatus{
-		Cell:  v.chain.Cell,
-		Name:  v.chain.String(),
-		Index: v.progress.GetIndex(),
-		Time:  archive.TimeOf(v.progress.GetUnixUs()),
+		Cell:      v.chain.Cell,
+		Name:      v.chain.String(),
+		Index:     v.progress.GetIndex(),
+		BaseIndex: v.progress.GetBaseIndex(),
+		Time:      archive.TimeOf(v.progress.GetUnixUs()),
 	}
 	status := admin.BackupStatus{
 		Target: v.policy.GetTarget(), EveryUS: int64(v.policy.GetIntervalUs()), Encrypted: len(v.policy.GetKeys()) > 0,
@@ -118,7 +146,11 @@ func (a *Archiver) Status() admin.BackupStatus {
 		status.LastGap = archive.TimeOf(v.progress.GetGapUnixUs())
 	}
 	if since := v.progress.GetUnprotectedUnixUs(); since != 0 {
-		status.AwaitsBase, status.Last = true, status.LastGap
+		status.AwaitsBase = true
+		status.Last = time.Time{}
+		if status.Gaps > 0 {
+			status.Last = archive.TimeOf(since)
+		}
 		chain.UnarchivedUS = max(v.nowUS-since, 1)
 	} else if leads {
 		chain.UnarchivedUS = a.backlog.age(v).Microseconds()
@@ -127,12 +159,24 @@ func (a *Archiver) Status() admin.BackupStatus {
 	if leads {
 		status.Chains = []admin.ChainStatus{chain}
 	}
-	status.Error = a.segments.problem(v.policy)
-	if status.Error == "" {
-		status.Error = a.bases.problem(v.policy)
-	}
+	status.Error = a.problem(v.policy)
+	status.FailingUS = a.monitor.failingFor().Microseconds()
+	describeManifest(&status, v)
 	if why := a.prober.to.problem(v.policy); why != "" {
 		status.Unreachable = []admin.TargetProblem{{Node: a.cfg.Name, Error: why}}
 	}
 	return status
+}
+
+// describeManifest adds what the manifest of v says to a status.
+func describeManifest(status *admin.BackupStatus, v view) {
+	status.Bytes = v.manifest.GetBytes()
+	status.ClockStepUS = v.clockStepUS
+	if spans := archive.Restorable(v.manifest); len(spans) > 0 && (!status.AwaitsBase || !spans[0].From.After(status.Last)) {
+		status.First = spans[0].From
+	}
+	for _, loss := range v.manifest.GetLosses() {
+		span := archive.SpanOf(loss)
+		status.Losses = append(status.Losses, admin.BackupLoss{Cell: v.chain.Cell, From: span.From, To: span.To})
+	}
 }

@@ -33,8 +33,11 @@ func (u *baseUpload) run(ctx context.Context) error {
 		return err
 	}
 	v, began := u.cfg.view(), u.cfg.Clock.Now() // before the state is opened, which then has at least the keys of this epoch
-	if v.progress == nil {
+	if v.progress == nil || v.awaitsManifest() {
 		return nil
+	}
+	if err := u.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return checkDirectory(ctx, t, v) }); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -64,6 +67,9 @@ func (u *baseUpload) run(ctx context.Context) error {
 	}
 	u.cfg.Logger.Info("wrote a base of the backup", "name", file.Name(), "bytes", u.bytes.Load(), "took", u.cfg.Clock.Now()-began)
 	stored := &wire.ArchivedFile{Last: file.Last, UnixUs: file.Time.UnixMicro(), Bytes: uint64(u.bytes.Load())}
+	if v.manifest != nil {
+		stored.EntryTimeUs = opened.entryTimeUS
+	}
 	err = u.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Base{Base: stored}})
 	if errors.Is(context.Cause(ctx), errPolicyChanged) {
 		return nil

@@ -3,7 +3,6 @@ package archiver
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/archive"
@@ -17,11 +16,13 @@ const (
 	// baseApartMin apart.
 	baseLogBytesMin = 4 << 20
 	baseApartMin    = 5 * time.Minute
-	// baseAgeMax and inspectEveryMax bound the results of baseAge and inspectEvery.
-	baseAgeMax      = 7 * 24 * time.Hour
+	// baseAgeMax bounds the result of baseAge.
+	baseAgeMax = 7 * 24 * time.Hour
+	// A chain is inspected after inspectEveryMin for each filesPerListing of its files, which is what one request to a bucket
+	// lists, but at least after inspectEveryMax.
+	inspectEveryMin = time.Minute
 	inspectEveryMax = time.Hour
-	// lossRecheck is the time after which missing files are looked for again. A shared directory may list a new file late.
-	lossRecheck = 15 * time.Second
+	filesPerListing = 1000
 	// keepRetryFirst is the pause after one failure. It doubles up to keepRetryMax.
 	keepRetryFirst = 2 * time.Second
 	keepRetryMax   = time.Minute
@@ -33,8 +34,10 @@ const (
 // baseAge returns the age of the newest base at which another is due.
 func baseAge(p *wire.BackupPolicy) time.Duration { return partOfRetention(p, 4, baseAgeMax) }
 
-// inspectEvery returns the time between two listings of the chain.
-func inspectEvery(p *wire.BackupPolicy) time.Duration { return partOfRetention(p, 1, inspectEveryMax) }
+// inspectEvery returns the time between two listings of a chain with this number of files.
+func inspectEvery(p *wire.BackupPolicy, files int) time.Duration {
+	return partOfRetention(p, 1, min(time.Duration(max(files/filesPerListing, 1))*inspectEveryMin, inspectEveryMax))
+}
 
 func partOfRetention(p *wire.BackupPolicy, tenths, limit time.Duration) time.Duration {
 	if p.GetRetainUs() == 0 {
@@ -45,21 +48,27 @@ func partOfRetention(p *wire.BackupPolicy, tenths, limit time.Duration) time.Dur
 
 func isBaseDue(v view) bool {
 	age := time.Duration(v.nowUS-v.progress.GetBaseUnixUs()) * time.Microsecond
+	if bases := v.manifest.GetBases(); len(bases) > 0 {
+		age = time.Duration(int64(v.entryTimeUS)-int64(bases[len(bases)-1].GetEntryTimeUs())) * time.Microsecond
+	}
 	isCheaper := v.progress.GetLogBytes() >= max(v.progress.GetBaseBytes(), baseLogBytesMin)
 	return v.progress.NeedsBase() || age >= baseAge(v.policy) || isCheaper && age >= baseApartMin
 }
 
-// keeper keeps a chain short and whole during one term: it writes the bases, notices lost files, and deletes expired ones.
+// keeper keeps a chain short and whole during one term: it marks the target, writes the bases, and has the chain inspected.
 type keeper struct {
 	cfg *Config
 	to  *connection
 
+	inspector inspector
 	inspected *wire.BackupPolicy // under which the chain was last inspected
 	inspectAt time.Duration      // by the node's clock
-	// missesFiles is set if the last inspection has missed a file.
-	missesFiles bool
 	// hurries is set after a base was given up for being slow.
 	hurries bool
+}
+
+func newKeeper(cfg *Config, to *connection) *keeper {
+	return &keeper{cfg: cfg, to: to, inspector: inspector{cfg: cfg, to: to}}
 }
 
 func (k *keeper) run(term context.Context) {
@@ -78,67 +87,41 @@ func (k *keeper) run(term context.Context) {
 
 // keep inspects the chain even if a base has failed: a full target gets space that way.
 func (k *keeper) keep(ctx context.Context, v view) (err error) {
+	if v.progress != nil && v.awaitsManifest() {
+		if err := k.beginManifest(ctx, v); err != nil {
+			return err
+		}
+		v = k.cfg.view()
+	}
 	if v.progress != nil && isBaseDue(v) {
 		err = (&baseUpload{cfg: k.cfg, to: k.to, isPaced: !k.hurries}).run(ctx)
 		k.hurries = err != nil && (k.hurries || wire.CodeOf(err) == wire.Code_DEADLINE_EXCEEDED)
 		v = k.cfg.view()
 	}
-	if v.progress != nil && (k.cfg.Clock.Now() >= k.inspectAt || v.policy.GetVersion() != k.inspected.GetVersion()) {
-		err = cmp.Or(err, k.inspect(ctx, v))
+	isDue := k.cfg.Clock.Now() >= k.inspectAt || v.policy.GetVersion() != k.inspected.GetVersion()
+	if v.progress == nil || v.awaitsManifest() || !isDue {
+		return err
 	}
-	return err
+	pause, inspectErr := k.inspector.inspect(ctx, v)
+	if inspectErr == nil {
+		k.inspected = v.policy
+		k.inspectAt = k.cfg.Clock.Now() + pause
+	}
+	return cmp.Or(err, inspectErr)
 }
 
-// inspect lists the chain. v is older than the listing, so each file that it records must be there.
-func (k *keeper) inspect(ctx context.Context, v view) error {
+// beginManifest marks the target, and commits a manifest of the files that the chain already has there.
+func (k *keeper) beginManifest(ctx context.Context, v view) error {
 	var chains []*archive.Chain // not read after an error, because the request may still be running
 	if err := k.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) (err error) {
+		if err := keepMark(ctx, t, v); err != nil {
+			return err
+		}
 		chains, err = archive.List(ctx, t, v.chain.Prefix())
 		return err
 	}); err != nil {
 		return err
 	}
-	chain := append(chains, &archive.Chain{})[0]
-	missedBefore := k.missesFiles
-	k.missesFiles = !v.progress.NeedsBase() && !chain.Reaches(v.progress.GetBaseIndex(), v.progress.GetIndex())
-	if k.missesFiles {
-		k.inspected, k.inspectAt = v.policy, k.cfg.Clock.Now()+lossRecheck
-		if !missedBefore {
-			return nil
-		}
-		return k.cfg.noteGap(ctx, v, "files are missing at the target: they were deleted, or the nodes do not share the directory")
-	}
-	if err := errors.Join(k.removeExpired(ctx, v, chain), k.removePartial(ctx, v)); err != nil {
-		return err
-	}
-	k.inspected, k.inspectAt = v.policy, k.cfg.Clock.Now()+inspectEvery(v.policy)
-	return nil
-}
-
-// removeExpired stops at the first failure, because the order keeps the chain whole.
-func (k *keeper) removeExpired(ctx context.Context, v view, chain *archive.Chain) error {
-	if v.policy.GetRetainUs() == 0 {
-		return nil
-	}
-	for _, f := range chain.Expired(archive.TimeOf(v.nowUS - int64(v.policy.GetRetainUs()))) {
-		remove := func(ctx context.Context, t backup.Target) error { return t.Remove(ctx, f.Name()) }
-		if err := k.to.call(ctx, v.policy, remove); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// removePartial deletes the unfinished uploads that the chain has passed. So a deposed leader spares those of its successor.
-func (k *keeper) removePartial(ctx context.Context, v view) error {
-	err := k.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
-		return t.RemovePartial(ctx, func(name string) bool {
-			f, ok := archive.ParseName(name)
-			return ok && f.Chain == v.chain && f.Last <= v.progress.GetIndex()
-		})
-	})
-	if isDeletionDenied(v.policy, err) {
-		return nil
-	}
-	return err
+	m := append(chains, &archive.Chain{})[0].DescribeFiles(v.nowUS, v.entryTimeUS)
+	return k.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Manifest{Manifest: m}})
 }

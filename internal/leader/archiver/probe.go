@@ -24,6 +24,8 @@ const (
 	probeRetry = 15 * time.Second
 	// probePoll is how often a node looks whether the policy has changed, or the chain has got its first base.
 	probePoll = 2 * time.Second
+	// ProbeTimeout bounds a probe that the leader waits for.
+	ProbeTimeout = 20 * time.Second
 )
 
 // prober finds out whether this node could write the archive, before it becomes the leader.
@@ -41,8 +43,7 @@ func (p *prober) run(ctx context.Context) {
 		if v.progress == nil || isSame && p.cfg.Clock.Now() < due {
 			continue
 		}
-		err := p.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return probe(ctx, t, v, p.cfg.Name) })
-		p.to.report(ctx, v.policy, err)
+		err := p.probeOnce(ctx, v)
 		probed, due = v, p.cfg.Clock.Now()+probeEvery
 		if err != nil {
 			due = p.cfg.Clock.Now() + probeRetry
@@ -50,11 +51,25 @@ func (p *prober) run(ctx context.Context) {
 	}
 }
 
+func (p *prober) probeOnce(ctx context.Context, v view) error {
+	if v.progress == nil {
+		return errors.New("the policy has no target")
+	}
+	err := p.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return probe(ctx, t, v, p.cfg.Name) })
+	p.to.report(ctx, v.policy, err)
+	return err
+}
+
 func probe(ctx context.Context, t backup.Target, v view, node string) error {
-	if err := CheckWritable(ctx, t, v.policy, node); err != nil {
+	if v.manifest != nil { // before the test file, which an unmarked directory must not get either
+		if err := v.lineage().CheckMark(ctx, t); err != nil {
+			return err
+		}
+	}
+	if err := CheckWritable(ctx, t, v.policy, node); err != nil || v.level >= wire.ManifestLevel {
 		return err
 	}
-	chains, err := archive.List(ctx, t, v.chain.BasePrefix())
+	chains, err := archive.ListFiles(ctx, t, v.chain.BasePrefix())
 	if err != nil || v.progress.NeedsBase() {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -37,6 +38,7 @@ type shipper struct {
 
 	period   time.Time // the last multiple of the interval that needs no further segment
 	logBytes uint64    // Log.LogBytes at the last segment
+	copied   uint64    // the version of the last manifest that was copied to the target
 }
 
 func (s *shipper) run(term context.Context) {
@@ -53,8 +55,11 @@ func (s *shipper) run(term context.Context) {
 }
 
 func (s *shipper) shipIfDue(ctx context.Context, v view) error {
-	if v.progress == nil {
+	if v.progress == nil || v.awaitsManifest() {
 		return nil
+	}
+	if err := s.copyManifest(ctx, v); err != nil {
+		return err
 	}
 	period, logBytes := s.cfg.Clock.Wall().Truncate(time.Duration(v.policy.GetIntervalUs())*time.Microsecond), s.cfg.Log.LogBytes()
 	isDue := v.progress.GetWanted() > v.progress.GetIndex() || logBytes-s.logBytes >= earlyShipBytes
@@ -77,10 +82,13 @@ func (s *shipper) ship(ctx context.Context) error {
 		return err
 	}
 	v := s.cfg.view()
-	for shipped := v.progress.GetIndex(); v.progress != nil && shipped < v.index; {
+	for shipped := v.progress.GetIndex(); v.progress != nil && !v.awaitsManifest() && shipped < v.index; {
 		segment, err := s.readSegment(v, shipped+1)
 		if errors.Is(err, raft.ErrLogNotFound) {
 			return s.cfg.noteGap(ctx, v, "the log was trimmed before it was shipped")
+		}
+		if err == nil {
+			err = s.copyManifest(ctx, v)
 		}
 		if err == nil {
 			err = s.upload(ctx, v, segment)
@@ -94,6 +102,36 @@ func (s *shipper) ship(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// copyManifest uploads the manifest of v, if it has changed. It precedes each segment, so that a reader who has a
+// segment also knows of the gaps and doubts before it.
+func (s *shipper) copyManifest(ctx context.Context, v view) error {
+	if v.manifest.GetVersion() <= s.copied {
+		return nil
+	}
+	name, content, err := archive.EncodeCopy(v.chain, v.index, v.progress)
+	if err == nil {
+		err = s.store(ctx, v, name, content)
+	}
+	if err == nil {
+		s.copied = v.manifest.GetVersion()
+	}
+	return err
+}
+
+// store uploads a small file.
+func (s *shipper) store(ctx context.Context, v view, name string, content []byte) error {
+	return s.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
+		if err := checkDirectory(ctx, t, v); err != nil {
+			return err
+		}
+		err := s.to.put(ctx, t, name, bytes.NewReader(content))
+		if err != nil { // the remains of an earlier attempt may be in the way
+			_ = t.RemovePartial(ctx, func(partial string) bool { return partial == name })
+		}
+		return err
+	})
 }
 
 // readSegment returns the entries from first up to the index of v, or as many as fit. Only applied entries are read, so each
@@ -132,13 +170,10 @@ func (s *shipper) upload(ctx context.Context, v view, segment *fsm.Segment) erro
 		Time:  archive.TimeOf(s.endTimeUS(v, segment)),
 	}
 	file.Sum, file.HasSum = v.sum, file.Last == v.index || !v.hasCells
-	if err := s.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
-		err := s.to.put(ctx, t, file.Name(), bytes.NewReader(content.Bytes()))
-		if err != nil { // the remains of an earlier attempt may be in the way
-			_ = t.RemovePartial(ctx, func(name string) bool { return name == file.Name() })
-		}
-		return err
-	}); err != nil {
+	if v.manifest != nil {
+		file.WrittenBytes = int64(content.Len())
+	}
+	if err := s.store(ctx, v, file.Name(), content.Bytes()); err != nil {
 		return err
 	}
 	stored := &wire.ArchivedFile{First: file.First, Last: file.Last, UnixUs: file.Time.UnixMicro(), Bytes: uint64(content.Len())}
@@ -146,13 +181,24 @@ func (s *shipper) upload(ctx context.Context, v view, segment *fsm.Segment) erro
 }
 
 // endTimeUS returns the Unix time of the segment's last entry that has one.
+//
+// A segment that ends at its size limit may be older than a change of the archive's clock. Its time must not be too late,
+// or a restore would stop before the next segment. So it is at most that of the leader's clock.
 func (s *shipper) endTimeUS(v view, segment *fsm.Segment) int64 {
 	unixUS := v.nowUS
-	for i := len(segment.Entries) - 1; i >= 0; i-- {
-		if e, err := fsm.DecodeEntry(segment.Entries[i].GetData()); err == nil {
-			s.cfg.State.View(func(st *store.Reader) { unixUS = st.UnixUSOf(e.GetTimeUs(), e.GetWallUs()) })
-			break
+	for _, stored := range slices.Backward(segment.Entries) {
+		e, err := fsm.DecodeEntry(stored.GetData())
+		if err != nil {
+			continue
 		}
+		s.cfg.State.View(func(st *store.Reader) { unixUS = st.ArchiveTimeUS(e.GetTimeUs(), e.GetWallUs()) })
+		if segment.End.GetLast() < v.index {
+			unixUS = min(unixUS, e.GetWallUs())
+		}
+		break
+	}
+	if v.manifest != nil {
+		return max(unixUS, s.cfg.view().progress.GetUnixUs())
 	}
 	return unixUS
 }

@@ -14,6 +14,8 @@ type view struct {
 	// progress is nil if there is nothing to do, and the remaining fields are then not set. A cell that is recovering does
 	// nothing, because its policy is still that of the restored state.
 	progress *wire.ArchiveProgress
+	// manifest is that of the progress. It is nil below wire.ManifestLevel, and until the target is marked.
+	manifest *wire.ArchiveManifest
 
 	chain       archive.ChainID
 	index       uint64
@@ -21,8 +23,18 @@ type view struct {
 	hasCells    bool
 	level       uint32
 	entryTimeUS uint64 // the time that an entry would get now
-	nowUS       int64  // Unix time, checked against the voters' clocks
+	nowUS       int64  // the Unix time that the archive would give that entry
+	isFirstCell bool
+	// clockStepUS is how far the voters' clocks are ahead of the archive's time, while that is in doubt.
+	clockStepUS int64
+	// mayFollowClocks is set once that step has lasted long enough.
+	mayFollowClocks bool
 }
+
+// awaitsManifest reports whether the leader must mark the target and commit a manifest, before it uploads anything.
+func (v view) awaitsManifest() bool { return v.level >= wire.ManifestLevel && v.manifest == nil }
+
+func (v view) lineage() archive.Lineage { return archive.LineageOf(v.chain.Cluster) }
 
 func (c *Config) view() (v view) {
 	logTimeUS := c.Log.LogTimeUS()
@@ -35,7 +47,16 @@ func (c *Config) view() (v view) {
 		v.index, v.hash, v.level = st.Index(), st.Hash(), st.FeatureLevel()
 		v.hasCells, v.sum = st.Cells().Enabled(), st.Cells().BackupPart().Sum
 		v.entryTimeUS = max(logTimeUS, st.TimeUS()) - st.JumpedUS()
-		v.nowUS = st.UnixUSOf(v.entryTimeUS, c.Clock.Wall().UnixMicro())
+		v.nowUS = st.ArchiveTimeUS(v.entryTimeUS, c.Clock.Wall().UnixMicro())
+		v.isFirstCell = st.Cells().ID() == wire.FirstCell
+		v.manifest = v.progress.GetManifest()
+		if v.manifest != nil {
+			v.nowUS = max(v.nowUS, v.progress.GetUnixUs()) // the former leader's clock may have been a little ahead
+		}
+		if clock := v.manifest.GetClock(); clock.GetOpen() != nil {
+			v.clockStepUS = st.ClocksOffsetUS() - clock.GetOffsetUs()
+			v.mayFollowClocks = store.HasClockStepLasted(st, v.entryTimeUS)
+		}
 	})
 	return v
 }

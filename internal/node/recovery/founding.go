@@ -133,7 +133,7 @@ func (h callerHost) Error() string { return string(h) }
 func findClusterAt(ctx context.Context, t backup.Target) (string, error) {
 	var chains []*archive.Chain
 	err := transfer.Run(ctx, env.NewHangGuard(), func(ctx context.Context) (err error) {
-		chains, err = archive.List(ctx, t, archive.NamePrefix)
+		chains, err = archive.ListFiles(ctx, t, archive.NamePrefix)
 		return err
 	})
 	if err != nil || len(chains) == 0 {

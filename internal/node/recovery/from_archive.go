@@ -83,6 +83,7 @@ func (c NewCluster) plan(ctx context.Context, from ArchiveSource, out *Replayed)
 	case source.ID == c.ClusterID:
 		out.Plan, err = source.PlanCell(cell, at)
 	default:
+		at.IsOfPlan = c.ClusterID != "" // the restore of the first cell has chosen the time
 		out.Plan, err = source.PlanAll(at)
 		err = cmp.Or(err, out.Plan.CheckWhole())
 	}

@@ -36,6 +36,7 @@ type NewCluster struct {
 	ByteBudget, DiskBudget uint64
 	BackupKeys             []backup.PrivateKey
 	NoBackups              bool
+	CountTime              bool
 	Cell                   string
 	ClusterID              string
 	Empty                  bool
@@ -151,6 +152,7 @@ func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*offli
 			return err
 		}
 	}
+	recovery.PausesTTLs = !c.CountTime
 	recovery.PredatesLockOut = c.hasLaterLockOut(st)
 	draft.BeforeFinish = func() error { return cmp.Or(last.Run(lock, st), ctx.Err()) }
 	return off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys)

@@ -76,6 +76,16 @@ function budgetFigure(name, budget) {
   ])
 }
 
+/** The window of moments that the continuous backup can restore. at is the time of the status. */
+function backupFigure({ backup, at }) {
+  if (!backup?.continuous) return figure('Backup', backup?.paused ? 'paused' : 'none', 'nothing is uploaded')
+  const ago = time => duration(Math.max(1e6, 1000 * (new Date(at) - new Date(time))))
+  const end = backup.unarchived_us ? `${duration(Math.max(1e6, backup.unarchived_us))} ago` : 'now'
+  if (!backup.first) return figure('Restorable', '–', backup.awaits_base ? 'waiting for a base' : `until ${end}`)
+  const holes = backup.losses ? span('bad', ', with lost files') : backup.gaps > 0 && ', perhaps with gaps'
+  return figure('Restorable', ago(backup.first), [`back from now, until ${end}`, holes])
+}
+
 export function showCluster(status) {
   const { sessions, cells } = status
   measureCommands(status)
@@ -102,6 +112,7 @@ export function showCluster(status) {
     figure('Writes to the log', commandRate === undefined ? '–' : round(commandRate), 'per second'),
     budgetFigure('Byte budget', status.byte_budget),
     budgetFigure('Disk budget', status.disk_budget),
+    backupFigure(status),
   )
 
   const reported = cell => n => (n.reachable ? cell(n) : '–')
@@ -125,6 +136,7 @@ export function showCluster(status) {
       ['Sessions', n => count(n.sessions), 'number'],
       ['Connections', reported(n => count(n.conns.open)), 'number'],
       ['Apps', reported(n => count(n.apps ?? 0)), 'number'],
+      ['Free disk', reported(n => span(n.storage.disk_low ? 'bad' : '', bytes(n.storage.disk_free_bytes))), 'number'],
       ['Disk sync, p99', reported(n => duration(n.fsync_p99_us)), 'number'],
       ['Entries behind', reported(n => count(newest(n.cell) - n.applied_index)), 'number'],
       ['Address', n => span('dim', `${n.endpoint.host}:${n.endpoint.user_port}`)],

@@ -1,0 +1,110 @@
+package archive
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+// Doubt is a range of times that name no certain state of a cell, because the cell was down, or its clocks have stepped.
+// From is the last time before the range. To is zero if the range has not ended.
+type Doubt struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to,omitzero"`
+}
+
+func (d Doubt) contains(at time.Time) bool {
+	return at.After(d.From) && (d.To.IsZero() || !at.After(d.To))
+}
+
+func (d Doubt) String() string {
+	if d.To.IsZero() {
+		return "after " + FormatTime(d.From)
+	}
+	return fmt.Sprintf("between %s and %s", FormatTime(d.From), FormatTime(d.To))
+}
+
+func closedDoubts(m *wire.ArchiveManifest) (doubts []Doubt) {
+	for _, d := range m.GetClock().GetDoubts() {
+		doubts = append(doubts, Doubt{From: TimeOf(d.FromUnixUs), To: TimeOf(d.ToUnixUs)})
+	}
+	return doubts
+}
+
+func allDoubts(m *wire.ArchiveManifest) []Doubt {
+	doubts := closedDoubts(m)
+	if open := m.GetClock().GetOpen(); open != nil {
+		doubts = append(doubts, Doubt{From: TimeOf(open.FromUnixUs)})
+	}
+	return doubts
+}
+
+// Doubts returns the doubts of the chain's manifest, and those that the times of its segments show. Only segments that
+// were written without a manifest can go back in time.
+func (c *Chain) Doubts() []Doubt {
+	doubts := allDoubts(c.Manifest)
+	for i := 1; i < len(c.Segments); i++ {
+		before, after := c.Segments[i-1].Time, c.Segments[i].Time
+		if !after.Before(before) || state.AreClose(before.UnixMicro(), after.UnixMicro()) {
+			continue
+		}
+		d := Doubt{From: after, To: before}
+		for _, earlier := range slices.Backward(c.Segments[:i]) { // the clocks may have been ahead since
+			if earlier.Time.Before(after) {
+				d.From = earlier.Time
+				break
+			}
+		}
+		doubts = append(doubts, d)
+	}
+	return doubts
+}
+
+// CheckTime returns BAD_REQUEST if a time names no certain state of a cell. The empty name means all cells.
+func (c *Cluster) CheckTime(cell string, at time.Time) error {
+	for _, chain := range c.Chains {
+		if cell != "" && chain.ID.Cell != cell || c.isReplacedAt(chain, at) {
+			continue
+		}
+		if err := checkDoubts(chain.ID.Cell, chain.Doubts(), at); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isReplacedAt reports whether a later chain of the same cell had begun at a time.
+func (c *Cluster) isReplacedAt(chain *Chain, at time.Time) bool {
+	return slices.ContainsFunc(c.Chains[slices.Index(c.Chains, chain)+1:], func(later *Chain) bool {
+		return later.ID.Cell == chain.ID.Cell && len(later.Bases) > 0 && !later.Bases[0].Time.After(at)
+	})
+}
+
+func checkDoubts(cell string, doubts []Doubt, at time.Time) error {
+	for _, d := range doubts {
+		if d.contains(at) {
+			return wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"the archive cannot restore %s: cell %s was down or its clocks have stepped, so the times %v name no certain state. "+
+					"Name an earlier or a later time, or a log index, or leave out --at for the newest state",
+				FormatTime(at),
+				cell,
+				d,
+			)
+		}
+	}
+	return nil
+}
+
+// checkTimeOfReplay repeats CheckTime with the manifest of a replayed state, because the target's copy may be lost or
+// old. The state's open doubt counts only if no later copy says how it has ended.
+func checkTimeOfReplay(cut Cut, replayed *wire.ArchiveManifest) error {
+	doubts := closedDoubts(replayed)
+	if replayed.GetVersion() > cut.Chain.Manifest.GetVersion() {
+		doubts = allDoubts(replayed)
+	}
+	return checkDoubts(cut.Chain.ID.Cell, doubts, cut.asked)
+}

@@ -1,0 +1,30 @@
+package operator
+
+import (
+	"context"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// requestBase makes this cell's leader write a new base.
+func (b backupPolicy) requestBase(ctx context.Context, _ struct{}) (admin.BaseRequest, error) {
+	var progress *wire.ArchiveProgress
+	b.cfg.State.View(func(st *store.Reader) { progress = st.Archive() })
+	if progress == nil {
+		return admin.BaseRequest{}, wire.Errorf(wire.Code_BAD_REQUEST, "the cluster uploads no backups: see `baton snapshot policy`")
+	}
+	note := &wire.NoteArchive{Epoch: progress.GetEpoch(), Kind: &wire.NoteArchive_BaseWanted{BaseWanted: true}}
+	res, err := b.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_NoteArchive{NoteArchive: note}})
+	if err != nil {
+		return admin.BaseRequest{}, err
+	}
+	switch code := res[0].GetCode(); code {
+	case wire.Code_OK:
+		return admin.BaseRequest{Index: res[0].GetPosition() >> store.PositionBits}, nil
+	case wire.Code_UPGRADE_NOT_FINAL:
+		return admin.BaseRequest{}, wire.Errorf(code, "run `baton upgrade finalize` first, which also writes a base")
+	}
+	return admin.BaseRequest{}, wire.Errorf(wire.Code_RETRY, "the backup has not begun at its target yet: see `baton status`")
+}
