@@ -98,7 +98,7 @@ func TestDamagedBackup(t *testing.T) {
 
 	bases, _ := filepath.Glob("backups/*.snap")
 	rig.Must(t, os.Truncate(bases[0], 20))
-	m.expect(t, exitViolation, "snapshot verify backups", "cut short", "baton snapshot base")
+	m.expect(t, exitViolation, "snapshot verify backups", "cannot be restored", "baton snapshot base")
 	m.expect(t, exitOK, "snapshot base", "cell first: wrote a base")
 	m.await(t, "status", "no write is waiting")
 	m.expect(t, exitViolation, "snapshot verify backups", "cell first: verified")

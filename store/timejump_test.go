@@ -95,7 +95,8 @@ func TestRestorePausesTTLs(t *testing.T) {
 			end := h.ok(h.syncCmd(jump)).TimeUs + left
 			for h.s.TimeUS() < end-ttl/8 {
 				h.entry(h.expireCmd("s"))
-				if got := h.s.ExpiryOf(h.s.Session("s")); got < end || got > end && level >= wire.PausedTTLLevel {
+				s, _ := h.s.Session("s")
+				if got := s.ExpiresUS; got < end || got > end && level >= wire.PausedTTLLevel {
 					t.Fatalf("at level %d, after a jump of %d, the session expires at %d, want %d", level, jump, got, end)
 				}
 				h.tick(ttl / 8)

@@ -72,7 +72,14 @@ func (v *verifier) addDamage(f File, err error) error {
 	if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
 		return err
 	}
-	v.addFault(f.Time, "%s", wire.AsError(err).Message)
+	until := f.Time
+	if f.IsBase() { // a restore chooses it for all moments up to the next base
+		until = time.Time{}
+		if next := slices.Index(v.chain.Bases, f) + 1; next < len(v.chain.Bases) {
+			until = v.chain.Bases[next].Time
+		}
+	}
+	v.addFault(until, "%s", wire.AsError(err).Message)
 	return nil
 }
 
