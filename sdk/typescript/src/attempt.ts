@@ -7,6 +7,7 @@ import type { Fetch } from './edits.js'
 import { AppError, PermanentError } from './errors.js'
 import { encode } from './json.js'
 import { inputOf, type TaskMessage } from './protocol.js'
+import { InvalidValueError } from './refusals.js'
 import { unknownHandler } from './run.js'
 import { Draft } from './state.js'
 import { runHasEnded } from './strays.js'
@@ -67,7 +68,7 @@ export async function runAttempt(
 
   const channel: Channel = {
     edit() {
-      throw new TypeError('a task cannot change the session: use call, or return a result and apply it in done')
+      throw new InvalidValueError('a task cannot change the session: use call, or return a result and apply it in done')
     },
     read: (selection, convert) => inTurn('a read', () => link.fetch(selection, []).then(convert)),
   }

@@ -1,5 +1,6 @@
 import { encodeDefined } from './json.js'
 import { checkName, type Page, type PageItem, type Selection } from './protocol.js'
+import { InvalidValueError, LimitError } from './refusals.js'
 
 /** The declaration of a collection: the result of `list` or `map`. */
 export class Collection<Kind extends 'list' | 'map' = 'list' | 'map', T = any> {
@@ -155,14 +156,14 @@ class Items {
   store(op: string, fields: object, value: unknown): void {
     const subject = `the item of ${this.target.list ?? this.target.map}`
     if (this.holdsBytes) {
-      if (!(value instanceof Uint8Array)) throw new TypeError(`${subject} is not a Uint8Array`)
+      if (!(value instanceof Uint8Array)) throw new InvalidValueError(`${subject} is not a Uint8Array`)
       return this.edit(op, {
         ...fields,
         bytes: Buffer.from(value.buffer, value.byteOffset, value.length).toString('base64'),
       })
     }
     if (value instanceof Uint8Array)
-      throw new TypeError(`${subject} is not JSON: declare the collection with ofBytes()`)
+      throw new InvalidValueError(`${subject} is not JSON: declare the collection with ofBytes()`)
     this.channel.edit(
       `${JSON.stringify({ op, ...this.target, ...fields }).slice(0, -1)},"value":${encodeDefined(value, subject)}}`,
     )
@@ -177,7 +178,7 @@ class Items {
   }
 
   read(fields: Selection, limit = maxPageItems): Promise<{ items: any[]; more: boolean }> {
-    if (!(checkInteger('limit', limit) > 0)) throw new RangeError('limit must be positive')
+    if (!(checkInteger('limit', limit) > 0)) throw new LimitError('limit must be positive')
     return this.#select({ ...fields, limit: Math.min(limit, maxPageItems) }, ({ items = [], more = false }) => ({
       items: items.map(item =>
         this.target.map
@@ -276,13 +277,13 @@ class ItemMap implements MapWriter<unknown> {
 
 /** Returns 0 for a negative number, which lies before all items. */
 function checkInteger(noun: string, n: number): number {
-  if (!Number.isSafeInteger(n)) throw new TypeError(`${noun} must be an integer, not ${n}`)
+  if (!Number.isSafeInteger(n)) throw new InvalidValueError(`${noun} must be an integer, not ${n}`)
   return Math.max(n, 0)
 }
 
 function checkKey(key: string): string {
   if (typeof key !== 'string' || key === '' || Buffer.byteLength(key) > 1024 || /\p{Surrogate}/u.test(key)) {
-    throw new TypeError('a key is a string of 1 to 1024 bytes of UTF-8')
+    throw new InvalidValueError('a key is a string of 1 to 1024 bytes of UTF-8')
   }
   return key
 }

@@ -18,6 +18,7 @@ import {
   type RunMessage,
   type TaskMessage,
 } from './protocol.js'
+import { LimitError } from './refusals.js'
 import { Rooms } from './rooms.js'
 import { encodeResult, runHandler } from './run.js'
 import type { Logger, ServeOptions } from './serve.js'
@@ -241,7 +242,7 @@ export class Dispatcher {
   #succeed(work: RunMessage | TaskMessage, result: string): boolean {
     if (!this.#active.has(work.id)) return false
     if (result.length > maxMessageBytes / 4 && Buffer.byteLength(result) + '[]'.length > maxMessageBytes) {
-      this.#fail(work, new RangeError(`the reply, changes and pushes exceed ${maxMessageBytes} bytes`))
+      this.#fail(work, new LimitError(`the reply, changes and pushes exceed ${maxMessageBytes} bytes`))
       return false
     }
     this.#sendResult(work, result)
@@ -250,11 +251,12 @@ export class Dispatcher {
 
   #fail(work: RunMessage | TaskMessage, thrown: unknown): void {
     if (!this.#active.has(work.id)) return
+    const kind = work.type === 'task' ? 'task' : work.kind
     if (!(thrown instanceof AppError)) {
-      const kind = work.type === 'task' ? 'task' : work.kind
       this.runtime.log.error(`baton: ${kind} ${work.name} of ${JSON.stringify(work.session)} threw:`, thrown)
     }
-    this.#sendResult(work, JSON.stringify({ type: 'result', id: work.id, error: toFailure(thrown) }))
+    const error = toFailure(thrown, kind === 'call' || kind === 'query')
+    this.#sendResult(work, JSON.stringify({ type: 'result', id: work.id, error }))
   }
 
   // The result of a run also tells the node of the memories that were lost, if it has room for them.

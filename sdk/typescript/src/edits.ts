@@ -1,4 +1,5 @@
 import type { Page, Selection } from './protocol.js'
+import { LimitError } from './refusals.js'
 import { runHasEnded } from './strays.js'
 
 /** Sends a run's new edits, as JSON texts, with a read, and resolves to the node's response. `isLoad` marks a read that builds a memory. */
@@ -22,7 +23,7 @@ export class Edits {
   }
 
   add(text: string): void {
-    if ((this.#bytes += Buffer.byteLength(text)) > maxEditBytes) throw new RangeError('a handler writes at most 3 MiB')
+    if ((this.#bytes += Buffer.byteLength(text)) > maxEditBytes) throw new LimitError('a handler writes at most 3 MiB')
     this.#unsent.push(text)
   }
 

@@ -1,5 +1,5 @@
-import { InvalidValueError } from './json.js'
 import { checkName, type Failure } from './protocol.js'
+import { isRefusal } from './refusals.js'
 
 /**
  * Refuses a request with a code that clients can compare, such as `sold_out`. Nothing is changed.
@@ -31,31 +31,39 @@ const maxCauses = 8
 // The getters of an error could produce causes without end.
 const maxErrorsVisited = 1000
 
-/** Converts a thrown value for the node. Of its causes only the codes leave the app, and the stack stays here. */
-export function toFailure(thrown: unknown): Failure {
+/**
+ * Converts a thrown value for the node. Of its causes only the codes leave the app, and the stack stays here.
+ *
+ * A request, which is a call or a query, fails with the code of a refusal, because its caller may be a task, and gets no
+ * causes. Other handlers fail with handler_error.
+ */
+export function toFailure(thrown: unknown, isRequest = false): Failure {
   const text = thrown instanceof Error ? thrown.message : thrown
   const message =
     typeof text === 'string' ? text.slice(0, maxMessageLength) : 'the handler threw a value that is not an Error'
-  const failure: Failure = { code: thrown instanceof AppError ? thrown.code : 'handler_error', message }
+  const errors = listCauses(thrown)
+  const coded = thrown instanceof AppError ? thrown : isRequest ? errors.find(isRefusal) : undefined
+  const failure: Failure = { code: coded?.code ?? 'handler_error', message }
   if (thrown instanceof PermanentError || (thrown instanceof AppError && thrown.permanent)) failure.permanent = true
-  const causes = [...codesIn(thrown)].filter(code => code !== failure.code)
+  const codes = new Set(errors.filter(hasCode).map(error => String(error.code)))
+  const causes = [...codes].filter(code => code !== failure.code)
   if (causes.length > 0) failure.causes = causes.slice(0, maxCauses)
   return failure
 }
 
-/** Returns the codes of Baton's errors in an error, in its chain of causes, and in the members of an AggregateError. */
-function codesIn(thrown: unknown): Set<string> {
-  const codes = new Set<string>()
+function hasCode(error: Error): error is Error & { code: unknown } {
+  // The client is a bundle of its own, so there is more than one class BatonError.
+  return error instanceof AppError || isRefusal(error) || error.name === 'BatonError'
+}
+
+/** Returns an error, its chain of causes, and the members of an AggregateError. */
+function listCauses(thrown: unknown): Error[] {
   const errors = new Set([thrown])
   // The loop also visits what it adds to the set.
   for (const error of errors) {
-    if (!(error instanceof Error)) continue
-    // The client is a bundle of its own, so there is more than one class BatonError.
-    if (error instanceof AppError || error instanceof InvalidValueError || error.name === 'BatonError')
-      codes.add(String((error as AppError).code))
-    if (errors.size > maxErrorsVisited) continue
+    if (!(error instanceof Error) || errors.size > maxErrorsVisited) continue
     errors.add(error.cause)
     if (error instanceof AggregateError) for (const member of error.errors) errors.add(member)
   }
-  return codes
+  return [...errors].filter(error => error instanceof Error)
 }

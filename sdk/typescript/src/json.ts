@@ -1,12 +1,8 @@
 import { parseExactly } from './client/integers.js'
+import { InvalidValueError } from './refusals.js'
 
 // The node closes the connection if it cannot parse a message, which happens at 10,000 levels.
 const maxDepth = 1000
-
-/** Refuses a value that JSON would change. Its code is the one with which a node refuses such a value in Go. */
-export class InvalidValueError extends TypeError {
-  readonly code = 'bad_payload'
-}
 
 /**
  * Returns the JSON text of a value, or undefined for undefined. It throws a TypeError that names `subject` unless the value
@@ -35,7 +31,7 @@ function encodeChecked(value: unknown, subject: string, isStored: boolean): stri
 
 /** Is `encode` for a value that must be present, such as an item. */
 export function encodeDefined(value: unknown, subject: string): string {
-  if (value === undefined) throw new TypeError(`${subject} is not JSON: it is undefined; use null`)
+  if (value === undefined) throw new InvalidValueError(`${subject} is not JSON: it is undefined; use null`)
   return encode(value, subject)!
 }
 

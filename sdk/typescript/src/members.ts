@@ -1,4 +1,5 @@
 import type { Member, Recipient } from './context.js'
+import { InvalidValueError } from './refusals.js'
 
 // The id of a tab, and so of an anonymous member, begins with ~. The id of a user is the identity, with another ~ in front if it
 // begins with one.
@@ -16,6 +17,8 @@ export function recipientId(recipient: Recipient): string {
         ? (recipient as Member).id
         : (recipient as { tab: string } | undefined)?.tab
   if (typeof id !== 'string' || id === '')
-    throw new TypeError(`invalid recipient ${JSON.stringify(recipient)}: pass a member, { tab }, or the id of either`)
+    throw new InvalidValueError(
+      `invalid recipient ${JSON.stringify(recipient)}: pass a member, { tab }, or the id of either`,
+    )
   return id
 }

@@ -1,6 +1,7 @@
 import type { NewSession, SendOptions } from './context.js'
 import type { SessionType } from './define.js'
 import { encode, withMember } from './json.js'
+import { InvalidValueError } from './refusals.js'
 
 /**
  * Returns the result of `tx.send`. Its functions pass each message to `add`, as the JSON text that `result` carries. If the
@@ -12,7 +13,8 @@ export function messagesTo(
   options: SendOptions | undefined,
   add: (text: string) => void,
 ): object {
-  if (typeof to !== 'string' || to === '') throw new TypeError("send needs the receiver's id, such as lobby:main")
+  if (typeof to !== 'string' || to === '')
+    throw new InvalidValueError("send needs the receiver's id, such as lobby:main")
   const open = options?.open ? encodeOpen(options.open === true ? {} : options.open) : undefined
   return new Proxy(
     {},
@@ -30,7 +32,7 @@ export function messagesTo(
 
 function encodeOpen({ ttlSeconds, identity, shared }: NewSession): object {
   if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds > 0)) {
-    throw new TypeError("ttlSeconds is a positive whole number, or 'never'")
+    throw new InvalidValueError("ttlSeconds is a positive whole number, or 'never'")
   }
   return { ttl_s: ttlSeconds, identity, shared }
 }

@@ -1,5 +1,6 @@
 // The messages that a node sends; see docs/reference/app-protocol.md.
 import type { AccessMark } from './access.js'
+import { InvalidValueError } from './refusals.js'
 
 export const subprotocol = 'baton-app.1'
 export const maxMessageBytes = 8 << 20
@@ -178,6 +179,6 @@ const namePattern = /^[A-Za-z0-9_.-]{1,64}$/
 /** Throws a TypeError unless `name` is valid for a session type, a handler, a topic or an error code. */
 export function checkName(noun: string, name: string): void {
   if (typeof name !== 'string' || !namePattern.test(name)) {
-    throw new TypeError(`invalid ${noun} ${JSON.stringify(name)}: use 1 to 64 letters, digits and any of _.-`)
+    throw new InvalidValueError(`invalid ${noun} ${JSON.stringify(name)}: use 1 to 64 letters, digits and any of _.-`)
   }
 }

@@ -1,3 +1,5 @@
+import { InvalidValueError } from './refusals.js'
+
 /** The part of Standard Schema v1 (standardschema.dev) that is used. Zod, Valibot and ArkType implement it. */
 export interface Schema<Input = unknown, Output = Input> {
   readonly '~standard': {
@@ -49,8 +51,8 @@ export function parse(schema: Schema | undefined, value: unknown, subject: strin
   const result = schema['~standard'].validate(value)
   if (result instanceof Promise) {
     result.catch(() => {})
-    throw new TypeError(`the schema of ${subject} must not be asynchronous`)
+    throw new InvalidValueError(`the schema of ${subject} must not be asynchronous`)
   }
-  if (result.issues) throw new TypeError(describeIssues(subject, result.issues))
+  if (result.issues) throw new InvalidValueError(describeIssues(subject, result.issues))
   return result.value
 }

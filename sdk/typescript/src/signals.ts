@@ -1,5 +1,6 @@
 import type { SessionType } from './define.js'
 import { encodeForClients } from './json.js'
+import { LimitError } from './refusals.js'
 import { parse, type Schema, shape } from './schema.js'
 
 /** The limits of a handler's signals: the bytes of one value, and the signals of one run. */
@@ -21,6 +22,6 @@ export function encodeSignal(type: SessionType, to: string | undefined, name: st
   if (!type.signals.has(name)) throw new TypeError(`no signal "${name}": add it to signals`)
   const text = encodeForClients(parse(type.signals.get(name), value, name), 'the signal') ?? 'null'
   if (text.length > maxBytes / 3 && Buffer.byteLength(text) > maxBytes)
-    throw new RangeError(`the signal "${name}" exceeds ${maxBytes} bytes`)
+    throw new LimitError(`the signal "${name}" exceeds ${maxBytes} bytes`)
   return `{"name":"${name}","value":${text}${to === undefined ? '' : `,"to":${JSON.stringify(to)}`}}`
 }

@@ -21,6 +21,7 @@ import { memberOf, recipientId } from './members.js'
 import type { MemoryAccess } from './memory-run.js'
 import { messagesTo } from './messages.js'
 import { checkName, type RunMessage, type TaskEntry } from './protocol.js'
+import { InvalidValueError, LimitError } from './refusals.js'
 import { parse } from './schema.js'
 import { encodeSignal, maxSignals } from './signals.js'
 import type { Draft } from './state.js'
@@ -135,7 +136,7 @@ export class Transaction implements TxMembers<object> {
 
   peekMemory(): unknown {
     if (!this.#memory)
-      throw new TypeError(
+      throw new InvalidValueError(
         this.#type.memory
           ? 'a query has no memory: read the state, or declare the handler in calls'
           : 'the session type has no memory',
@@ -154,15 +155,15 @@ export class Transaction implements TxMembers<object> {
     const { afterMs, at, everyMs } = options,
       ms = at instanceof Date ? at.getTime() : (at ?? afterMs)
     if (!this.#type.alarms.has(name)) throw new TypeError(`no alarm "${name}": add its handler to alarms`)
-    if (at !== undefined && afterMs !== undefined) throw new TypeError('an alarm has either afterMs or at')
+    if (at !== undefined && afterMs !== undefined) throw new InvalidValueError('an alarm has either afterMs or at')
     if (!Number.isFinite(ms))
-      throw new TypeError(
+      throw new InvalidValueError(
         at === undefined
           ? `afterMs must be a number of milliseconds, not ${afterMs}`
           : `at must be a Date or a Unix time in milliseconds, not ${at}`,
       )
     if (everyMs !== undefined && !(Number.isFinite(everyMs) && everyMs > 0))
-      throw new TypeError(`everyMs must be positive, not ${everyMs}`)
+      throw new InvalidValueError(`everyMs must be positive, not ${everyMs}`)
     const when = {
       [at === undefined ? 'after_ms' : 'at_ms']: Math.max(0, Math.ceil(ms!)),
       every_ms: everyMs && Math.ceil(everyMs),
@@ -212,7 +213,8 @@ export class Transaction implements TxMembers<object> {
 
   expel(user: string | Member): void {
     const identity = typeof user === 'string' ? user : user?.identity
-    if (!identity) throw new TypeError('only a user can be expelled: pass an identity, or a member that has one')
+    if (!identity)
+      throw new InvalidValueError('only a user can be expelled: pass an identity, or a member that has one')
     this.#add('expel', JSON.stringify(identity))
   }
 
@@ -233,7 +235,7 @@ export class Transaction implements TxMembers<object> {
 
   #sendSignal(to: string | undefined, name: string, value: unknown): void {
     if (this.#effects.signals?.length === maxSignals)
-      throw new RangeError(`a handler sends at most ${maxSignals} signals`)
+      throw new LimitError(`a handler sends at most ${maxSignals} signals`)
     this.#add('signals', encodeSignal(this.#type, to, name, value))
   }
 
@@ -253,7 +255,7 @@ export class Transaction implements TxMembers<object> {
 
   #checkWritable(): void {
     if (this.#run.kind === 'query')
-      throw new TypeError('a query cannot change the session: declare the handler in calls')
+      throw new InvalidValueError('a query cannot change the session: declare the handler in calls')
     this.#draft.checkOpen()
   }
 }
@@ -261,6 +263,6 @@ export class Transaction implements TxMembers<object> {
 function keyOf(options: Keyed | undefined): string {
   const key = String(options?.key ?? '')
   if (/\p{Surrogate}/u.test(key))
-    throw new TypeError('a key must be valid Unicode, but this one has half of a surrogate pair')
+    throw new InvalidValueError('a key must be valid Unicode, but this one has half of a surrogate pair')
   return key
 }

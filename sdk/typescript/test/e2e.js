@@ -370,8 +370,8 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     const { session } = await follow(t, 'job:0')
     assert.equal((await session.call('large', 10_000)).length, 10_000)
     await assert.rejects(session.call('large', 5e6), { code: 'reply_too_large' })
-    await assert.rejects(session.call('large', 9e6), { code: 'handler_error' })
-    for (const depth of [1001, 20_000]) await assert.rejects(session.call('deep', depth), { code: 'handler_error' })
+    await assert.rejects(session.call('large', 9e6), { code: 'bad_payload' })
+    for (const depth of [1001, 20_000]) await assert.rejects(session.call('deep', depth), { code: 'bad_payload' })
     assert.doesNotMatch(app.output, /retrying/)
   })
 

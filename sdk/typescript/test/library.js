@@ -67,8 +67,8 @@ export async function checkLibrary(session, runTasks) {
   assert.deepEqual(await session.call('edit'), ['b', 'B', null, 3, 4])
   await assert.rejects(session.call('regret'), { appCode: 'regret', message: '0 left' })
   await assert.rejects(session.call('setMissing'), { code: 'bad_key' })
-  await assert.rejects(session.query('write'), { code: 'handler_error' })
-  await assert.rejects(session.query('notes', { limit: 0 }), { code: 'handler_error' })
+  await assert.rejects(session.query('write'), { code: 'bad_payload' })
+  await assert.rejects(session.query('notes', { limit: 0 }), { code: 'bad_payload' })
   assert.deepEqual(await session.query('notes', { after: 2 }), {
     items: [
       { number: 3, value: { c: 1 } },

@@ -1,7 +1,7 @@
 // The refusals that end a task, and the messages that a node refuses when they are sent.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AppError, defineSession, task } from 'baton-sdk'
+import { AppError, defineSession, map, task } from 'baton-sdk'
 import { BatonError } from 'baton-sdk/client'
 import { testSession } from 'baton-sdk/testing'
 
@@ -28,6 +28,9 @@ const tasks = {
   'a large input': [t => t.call('keep', tooLarge), 1, 'value_too_large'],
   'a large result': [() => tooLarge.repeat(9), 1, 'value_too_large'],
   'an invalid output': [t => t.emit(new Date()), 1, 'handler_error'],
+  'a long key in a read': [t => t.notes.get('k'.repeat(1025)), 1, 'handler_error'],
+  'a long key in a call': [t => t.call('note', 'k'.repeat(1025)), 1, 'bad_payload'],
+  'an invalid state in a call': [t => t.call('stamp'), 1, 'bad_payload'],
   'a full state': [overfill, 1, 'state_too_large'],
   'a wrapped refusal': [wrap, 1, 'handler_error'],
   'a renamed refusal': [t => wrap(t).catch(cause => fail(new AppError('no_export', '', { cause }))), 1, 'no_export'],
@@ -49,7 +52,13 @@ for (const [name, [work, wanted, code]] of Object.entries(tasks)) {
     }
     const worker = defineSession({
       state: { code: '', text: '' },
-      calls: { begin: tx => void tx.startTask('work'), keep: (tx, text) => void (tx.state.text = text) },
+      collections: { notes: map() },
+      calls: {
+        begin: tx => void tx.startTask('work'),
+        keep: (tx, text) => void (tx.state.text = text),
+        note: (tx, key) => void tx.notes.set(key, 1),
+        stamp: tx => void (tx.state.text = new Date()),
+      },
       tasks: { work: task(run, { attempts: 3, done: (tx, { error }) => void (tx.state.code = error.code) }) },
     })
     const session = testSession(worker)

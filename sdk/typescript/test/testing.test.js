@@ -204,8 +204,7 @@ test('a value that would not come back as it is, is refused everywhere', async (
         ),
       }),
     )
-    for (const name in calls)
-      await assert.rejects(session.call(name), { code: 'handler_error', message: /is not JSON/ })
+    for (const name in calls) await assert.rejects(session.call(name), { code: 'bad_payload', message: /is not JSON/ })
     await session.call('start')
     await session.runTasks()
     assert.deepEqual(
@@ -269,6 +268,8 @@ test('mistakes in a handler fail it', async () => {
     },
   }
   const session = testSession(defineSession({ calls, queries: { write: view => view.push('topic') } }))
-  for (const name of [...Object.keys(calls), 'write'])
-    await assert.rejects(session.call(name), { code: 'handler_error' })
+  for (const name of [...Object.keys(calls), 'write']) {
+    const code = ['topic', 'write'].includes(name) ? 'bad_payload' : 'handler_error'
+    await assert.rejects(session.call(name), { code })
+  }
 })
