@@ -116,9 +116,9 @@ async def check_library(call, await_report):
     assert await call("edit") == [{"Title": "B", "due": None}, None, 2, 3]
     assert await refusal("regret") == ("regret", "0 left")
     assert (await refusal("set_missing"))[0] == "bad_key"
-    assert (await refusal("write"))[0] == "handler_error"
+    assert (await refusal("write"))[0] == "bad_payload"
     assert await refusal("remove_shelf") == (
-        "handler_error",
+        "bad_payload",
         "state.shelves: Input should be greater than or equal to 0",
     )
     assert [

@@ -106,11 +106,9 @@ async def pass_through(place, annotation, value):
     }.get(place, lambda tx: tx.start_task(ask))
     try:
         await app.call(write)
-    except baton.HandlerError as refusal:
+    except baton.InvalidRequestError as refusal:
+        assert refusal.code == "bad_payload", refusal
         return Refused(refusal.message)
-    except baton.InvalidRequestError as failure:  # the node refuses the message
-        assert (place, failure.code) == ("message", "bad_payload"), failure
-        return Refused(failure.message)
     if place in ("state", "item"):
         return await app.query(lambda view: view.state.value if place == "state" else app.items.get(view, "key"))
     await (app.session.advance(1) if place == "alarm" else app.session.run_tasks())

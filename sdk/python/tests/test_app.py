@@ -90,7 +90,8 @@ async def test_bad_values_fail_only_their_run():
 
     async with connected(declare("call", spoil, tag)) as peer:
         for how in ["type", "nan", "push", "recipient", "cancelled", "message", "size", "object"]:
-            assert (await peer.exchange("spoil", input=how, state={}))["error"]["code"] == "handler_error", how
+            code = "handler_error" if how in ("cancelled", "message") else "bad_payload"
+            assert (await peer.exchange("spoil", input=how, state={}))["error"]["code"] == code, how
         assert (await peer.exchange("tag", input="\ud800"))["error"]["code"] == "bad_payload"
         assert (await peer.exchange("tag", input="NaN"))["put"]["Tags"] == ["NaN"]
 

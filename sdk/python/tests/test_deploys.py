@@ -92,8 +92,8 @@ async def test_values_survive_a_deploy_and_its_rollback():
                 await old.take_over(new).call(change)
                 expected = {name: edit(value, "in place") for name, value in expected.items()}
                 outcomes[how] += 1
-            except baton.HandlerError as refusal:
-                assert "may replace one with data of another version" in refusal.message, (seed, how)
+            except baton.InvalidRequestError as refusal:
+                assert "would lose data of another version" in refusal.message, (seed, how)
             await check(new.take_over(old), expected, seed)
     assert outcomes["in place"] == len(SEEDS) > outcomes["copy"] > outcomes["new"]
 

@@ -21,6 +21,7 @@ class State:
 
 
 worker = baton.SessionType("worker", state=State)
+notes = baton.Map("notes", str)
 attempts: list[int] = []
 
 
@@ -76,6 +77,10 @@ TASKS = {
     "large result": (lambda t: asyncio.sleep(0, TOO_LARGE * 9), 1, "value_too_large"),
     "invalid output": (lambda t: t.emit(object()), 1, "handler_error"),
     "invalid input": (lambda t: t.call("keep", 5), 1, "bad_payload"),
+    "long key in a read": (lambda t: notes.get(t, "k" * 1025), 1, "handler_error"),
+    "long key in a call": (lambda t: t.call(remember, "k" * 1025), 1, "bad_payload"),
+    "changed value in a call": (lambda t: t.call(stamp), 1, "bad_payload"),
+    "write in a task": (lambda t: notes.set(t, "k", ""), 1, "handler_error"),
     "full state": (overfill, 1, "state_too_large"),
     "forgotten await": (forget_await, 1, "handler_error"),
     "wrapped": (wrap, 1, "handler_error"),
@@ -108,6 +113,16 @@ async def worked(tx, outcome):
 @worker.call
 async def keep(tx, text: str):
     tx.state.text = text
+
+
+@worker.call
+async def remember(tx, key: str):
+    notes.set(tx, key, "")
+
+
+@worker.call
+async def stamp(tx):
+    tx.state.log.append((1, 2))
 
 
 @pytest.mark.filterwarnings("ignore:coroutine 'forgotten' was never awaited")

@@ -93,7 +93,7 @@ async def send(annotation, make, is_push=False):
 
     try:
         reply = await app.session.call("give")
-    except (baton.HandlerError, TypeError) as refusal:  # the second refuses the annotation
+    except (baton.InvalidRequestError, TypeError) as refusal:  # the second refuses the annotation
         return refusal
     return app.session.pushes[0].value if is_push else reply
 

@@ -76,7 +76,7 @@ async def rewrite(annotation, stored, change):
         try:
             await app.call(write)
             results.append(await app.query(read))
-        except baton.HandlerError as refusal:
+        except baton.InvalidRequestError as refusal:
             assert "another version of the app" in refusal.message
             results.append(None)
     assert results[0] == results[1]
@@ -105,7 +105,7 @@ async def rewrite(annotation, stored, change):
             dict[str, Status],
             {"a": "refunded", "b": "lost"},
             lambda all: all.update(b=Status.PAID),
-            {"a": "refunded", "b": "paid"},
+            None,
         ),
         (dict[Status, int], {"refunded": 1}, lambda all: all.update({Status.PAID: 1}), None),
         (list[OnErrorOmit[Cat]], [{"kind": "cat"}, {"kind": "dog"}], lambda all: all.pop(), None),
@@ -115,7 +115,7 @@ async def rewrite(annotation, stored, change):
             Annotated[list[Order], AfterValidator(lambda all: all)],
             [order("paid"), order("lost")],
             lambda all: count(all[0]),
-            [order("paid", 2), order("lost")],
+            None,
         ),
     ],
     ids=lambda case: type(case).__name__,
@@ -125,9 +125,8 @@ async def test_unchanged_parts_keep_their_json(annotation, stored, change, expec
 
 
 @pytest.mark.parametrize("cls", [Order, Line, Row])
-async def test_stored_form_follows_its_object(cls):
-    changed = await rewrite(list[cls], [order("refunded"), order("lost")], lambda all: (all.reverse(), count(all[0])))
-    assert changed == [order("lost", 2), order("refunded")]
+async def test_object_with_a_scalar_that_was_read_as_another_is_not_changed(cls):
+    assert await rewrite(list[cls], [order("paid"), order("lost")], lambda all: count(all[0])) is None
 
 
 async def test_model_gets_no_unassigned_default_beside_unknown_fields():
@@ -143,7 +142,7 @@ async def test_field_that_cannot_be_written_back_does_not_block_the_others():
     for visits in (1, 2):
         await app.call(lambda tx: setattr(tx.state, "visits", visits))
         assert app.stored == {"pets": [{"kind": "cat"}, {"kind": "dog"}], "visits": visits}
-    with pytest.raises(baton.HandlerError, match="state.pets: this write would lose.*raise state_version"):
+    with pytest.raises(baton.InvalidRequestError, match="state.pets: this would lose.*raise state_version"):
         await app.call(lambda tx: tx.state.pets.clear())
 
 
@@ -156,7 +155,7 @@ async def test_item_that_cannot_be_written_back_is_not_moved(duplicate):
         app.items.set(tx, "new", duplicate(await app.items.get(tx, "old")))
         app.items.delete(tx, "old")
 
-    with pytest.raises(baton.HandlerError, match="data of another version"):
+    with pytest.raises(baton.InvalidRequestError, match="data of another version"):
         await app.call(rename)
 
 
@@ -167,7 +166,7 @@ async def test_default_that_differs_is_refused_beside_unknown_fields():
     ) == {"ticket": {"id": 1}, "z": 1}
     app = Version(state_with(ticket))
     app.stored = {"value": {"number": 1}}
-    with pytest.raises(baton.HandlerError, match="state.value.id: "):
+    with pytest.raises(baton.InvalidRequestError, match="state.value.id: "):
         await app.call(lambda tx: tx.state)
 
 

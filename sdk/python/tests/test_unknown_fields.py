@@ -59,7 +59,7 @@ async def rewrite(annotation, stored, change):
     await app.call(lambda tx: tx.state)
     try:
         await app.call(lambda tx: setattr(tx.state, "value", change(tx.state.value)))
-    except baton.HandlerError as refusal:
+    except baton.InvalidRequestError as refusal:
         assert app.stored == {"value": stored}
         return refusal.message
     return app.stored["value"]
@@ -70,9 +70,10 @@ async def test_new_object_does_not_replace_one_with_unknown_fields(cls):
     def rebuild(old):
         return [cls(sku="tea", count=1)]
 
-    assert "state.value.0: this new" in await rewrite(list[cls], [row("tea", paid=True)], rebuild)
+    assert "state.value.0.paid: this would lose" in await rewrite(list[cls], [row("tea", paid=True)], rebuild)
     assert await rewrite(list[cls], [row("tea")], rebuild) == [row("tea", 1)]
-    assert await rewrite(list[cls], [row("a", z=1), row("b")], lambda old: old[1:]) == [row("b")]
+    assert "would lose" in await rewrite(list[cls], [row("a", z=1), row("b", z=1)], lambda old: old[1:])
+    assert await rewrite(list[cls], [row("a", z=1), row("b")], lambda old: old[:1]) == [row("a", z=1)]
     assert await rewrite(list[cls], [row("a", z=1)], lambda old: rebuild(old) + old) == [row("tea", 1), row("a", z=1)]
 
 
@@ -84,13 +85,13 @@ async def test_copy_of_a_model_has_its_unknown_fields(duplicate):
 
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, dataclasses.replace])
 async def test_copy_of_a_dataclass_is_refused(duplicate):
-    assert "state.value: this new Line may replace" in await rewrite(Line, row("a", z=1), duplicate)
+    assert "state.value.z: this would lose" in await rewrite(Line, row("a", z=1), duplicate)
 
 
 async def test_object_is_not_moved_to_where_its_unknown_fields_have_no_place():
     app = Version(pydantic.create_model("State", open=(Item | None, None), packed=(Json[Item] | None, None)))
     app.stored = {"open": row("a", z=1)}
-    with pytest.raises(baton.HandlerError, match="state.packed: this write would lose"):
+    with pytest.raises(baton.InvalidRequestError, match="state.open.z: this would lose"):
         await app.call(lambda tx: vars(tx.state).update(open=None, packed=tx.state.open))
 
 
@@ -103,12 +104,14 @@ async def test_typed_dict_that_may_be_a_copy_of_another_item_is_refused():
         app.items.delete(tx, "old")
 
     await app.call(lambda tx: raw.set(tx, "old", row("a", z=1)))
-    with pytest.raises(baton.HandlerError, match="items: this new dict may replace"):
+    with pytest.raises(baton.InvalidRequestError, match="items.z: this would lose"):
         await app.call(rename)
 
 
 async def test_validator_of_an_element_does_not_move_its_fields():
-    assert await rewrite(list[Lower], [row("A", z=1), row("a", z=2)], lambda old: old[:1]) == [row("A", z=1)]
+    stored = [row("b", z=1), row("a", z=2)]
+    assert await rewrite(list[Lower], stored, lambda old: old[::-1]) == stored[::-1]
+    assert "state.value.0.sku: this would lose" in await rewrite(list[Lower], [row("A")], lambda old: [])
 
 
 BY_SKU = Annotated[
@@ -166,6 +169,9 @@ async def test_default_that_differs_is_stored_in_elements_that_cannot_be_paired(
 
     app = Version(state_with(Annotated[list[Ticket], AfterValidator(lambda tickets: tickets)]))
     app.stored = {"value": [{"sku": "A"}]}
+    with pytest.raises(baton.InvalidRequestError, match="state.value.0.id"):  # this list cannot be written
+        await app.call(lambda tx: tx.state)
+    app.stored = {"value": [{"sku": "a"}]}
     assert await app.call(lambda tx: tx.state.value[0].id) == await app.query(lambda view: view.state.value[0].id)
 
 
@@ -259,7 +265,7 @@ class Purses:
 async def test_field_that_an_older_app_may_change_is_not_moved(cls, place):
     purses = Purses(cls, place)
     await purses.run("old", 500)
-    with pytest.raises(baton.HandlerError, match="another version of the app.*`migrate`"):
+    with pytest.raises(baton.InvalidRequestError, match="another version of the app.*`migrate`"):
         await purses.run("new", 1)
     await purses.run("old", 10)
     assert await purses.run("new") == 510

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import httpx
 
-from ._errors import AccessError, BatonError, RetryableError
+from ._errors import AccessError, BatonError, InvalidValueError, RetryableError
 
 #: The default of an argument that narrows a right. None is an error there, so that a missing value lifts no restriction.
 NOT_GIVEN: Final[Any] = type("NotGiven", (), {"__repr__": lambda _: "NOT_GIVEN"})()
@@ -24,7 +24,7 @@ _IDENTITY_TAG = "Baton-Identity-Tag"
 def restriction(name: str, value: str) -> str | None:
     """Returns an argument whose default is NOT_GIVEN, or None for that default. It raises ValueError if the argument is empty."""
     if not value:
-        raise ValueError(f"{name} is empty: pass a value, or leave the argument out")
+        raise InvalidValueError(f"{name} is empty: pass a value, or leave the argument out")
     return None if value is NOT_GIVEN else value
 
 
@@ -148,5 +148,5 @@ def _no_credentials(why: str) -> RetryableError:
 
 def _check_credentials(text: str) -> str:
     if not re.fullmatch("([!-~]([ -~]*[!-~])?)?", text):
-        raise ValueError("credentials are printable ASCII, without a space at either end")
+        raise InvalidValueError("credentials are printable ASCII, without a space at either end")
     return text

@@ -1,7 +1,7 @@
 """The conversion of an application's values to JSON and back. It checks results, and follows four rules:
 
 1. A write parses its JSON again, and is refused unless the same value comes back (_comparison).
-2. A write is refused if it would lose stored JSON that this version of the app does not know (_unknown).
+2. What a transaction has read and does not understand must still be stored when it commits (_unknown).
 3. The first call that uses the state stores all its fields (_shape).
 4. Callers get what Pydantic writes, which has no secret and no excluded field (_public).
 """
@@ -15,6 +15,7 @@ from typing import Any, Generic, TypeVar
 from pydantic import PydanticUndefinedAnnotation, PydanticUserError, TypeAdapter, ValidationError
 
 from ._comparison import Comparison
+from ._errors import InvalidValueError
 from ._forbidden import drop_forbidden
 from ._json import SCALARS, encode_plain, to_plain
 from ._parts import (
@@ -31,7 +32,7 @@ from ._parts import (
 from ._problems import describe_invalid, describe_unwritable
 from ._public import MISTYPED, check_hidden, encode_public
 from ._schema import Schema
-from ._unknown import LOSS, Source, UnknownFields
+from ._unknown import INPUT, LOSS, Ledger, Source, Survey
 
 T = TypeVar("T")
 
@@ -74,12 +75,18 @@ class Codec(Generic[T]):
         try:
             value: T = self._validator.validate_json(_to_text(plain))
         except ValidationError as error:  # a caller may learn all that is wrong with its own input
-            raise ValueError(describe_invalid(error, self.subject)) from None
+            raise InvalidValueError(describe_invalid(error, self.subject)) from None
         return value
 
-    def decode_stored(self, plain: Any) -> T:
-        """Is decode for a value that the app itself has written, maybe in a version with more fields."""
-        return plain if self._annotation is Any else self.load(_to_text(plain))
+    def decode_stored(self, stored: Any, ledger: Ledger) -> T:
+        """Is decode for an input or a result that an app has written, maybe in a version with more fields."""
+        if self._annotation is Any:
+            return stored  # type: ignore[no-any-return]
+        text = _to_text(stored)
+        value = self.load(text)
+        if type(stored) in (dict, list):
+            ledger.note_read(INPUT, self.survey(value, self.dump(value), text, is_input=True))
+        return value
 
     def decode_reply(self, plain: Any) -> T:
         """Is decode for a reply that stays within the app. It refuses one that has a mask in place of a secret."""
@@ -87,34 +94,39 @@ class Codec(Generic[T]):
         for path, part in descendants(value, (self.subject,)) if self.schema.may_hide else ():
             if isinstance(part, SECRETS) and to_plain(part) and to_plain(part) == to_plain(part.get_secret_value()):
                 place = self.schema.format_path(path)
-                raise ValueError(f"{place}: a reply carries no secret: read it from the state or from a collection")
+                raise InvalidValueError(
+                    f"{place}: a reply carries no secret: read it from the state or from a collection"
+                )
         return value
 
-    def decode_item(self, stored: Any, source: Source, unknown: UnknownFields | None) -> T:
-        """Converts an item of a collection. A transaction passes `unknown`, which notes what the type does not know."""
+    def decode_item(self, stored: Any, source: Source, ledger: Ledger | None) -> T:
+        """Converts an item of a collection. The ledger notes what the type does not understand."""
         if self._annotation is Any:
             return self.decode(stored)
         text = _to_text(stored)
         value = self.load(text)
-        if (unknown is None and not self.schema.runs_code) or (plain := self.dump(value)) == stored:
+        if (ledger is None and not self.schema.runs_code) or (plain := self.dump(value)) == stored:
             return value
         if self.schema.runs_code:
             self.check_steady(plain, text)
-        if unknown is not None:
-            self.note_read(value, plain, text, source, unknown)
+        if ledger is not None:
+            ledger.note_read(source, self.survey(value, plain, text))
         return value
 
-    def load(self, text: bytes) -> T:
-        """Parses stored JSON, which may have fields of another version of the app."""
+    def load(self, text: bytes, fault: type[ValueError] = ValueError) -> T:
+        """Parses stored JSON, which may have fields of another version of the app.
+
+        By default its error is no Refusal, because an app of that version can read the JSON.
+        """
         try:
             value: T = self._validator.validate_json(text)
         except ValidationError as error:
             known = None if error.errors()[0]["type"] == "json_invalid" else drop_forbidden(text, error)
             if known is None:
-                raise ValueError(describe_invalid(error, self.subject, self.schema)) from None
+                raise fault(describe_invalid(error, self.subject, self.schema)) from None
         else:
             return value
-        return self.load(known)
+        return self.load(known, fault)
 
     def dump(self, value: T, *, reveals: bool = True) -> Any:
         """Returns dicts, lists and scalars, unchecked. They have secrets and excluded fields if it `reveals` them."""
@@ -127,18 +139,18 @@ class Codec(Generic[T]):
             raise self.unwritable(value) from None
 
     def unwritable(self, value: T) -> ValueError:
-        return ValueError(describe_unwritable(self.schema, value, (self.subject,)))
+        return InvalidValueError(describe_unwritable(self.schema, value, (self.subject,)))
 
-    def check(self, value: T, text: bytes, unknown: UnknownFields | None = None) -> None:
+    def check(self, value: T, text: bytes, ledger: Ledger | None = None) -> None:
         """Raises ValueError unless the JSON that is about to be stored parses as the value."""
         try:
-            self._comparison.check(value, self.load(text), (self.subject,))
+            self._comparison.check(value, self.load(text, InvalidValueError), (self.subject,))
         except ValueError as error:
-            if not unknown:
+            if not ledger:
                 raise
             # If the value comes back from its own JSON, then what was kept for another version is in its way.
             self.check(value, self._to_json(value, self.dump(value)))
-            raise ValueError(f"{str(error).partition(': ')[0]}: {LOSS}") from None
+            raise InvalidValueError(f"{str(error).partition(': ')[0]}: {LOSS}") from None
 
     def check_steady(self, plain: Any, text: bytes) -> None:
         """Raises ValueError unless some JSON parses as the value with this dump once more."""
@@ -148,29 +160,27 @@ class Codec(Generic[T]):
             while keys := [key for key in _shared_places(plain, again) if plain[key] != again[key]]:
                 path.append(keys[0])
                 plain, again = plain[keys[0]], again[keys[0]]
-            raise ValueError(f"{self.schema.format_path(path)}: {_VARIES}")
+            raise InvalidValueError(f"{self.schema.format_path(path)}: {_VARIES}")
 
-    def note_read(self, value: T, plain: Any, text: bytes, source: Source, unknown: UnknownFields) -> None:
-        """Notes how the dump of a value differs from the JSON that the value was just parsed from."""
-        unknown.note_read(
-            self.schema, source, value, plain, json.loads(text), lambda known: self.dump(self.decode_stored(known))
-        )
+    def survey(self, value: T, plain: Any, text: bytes, *, is_input: bool = False) -> Survey:
+        """Finds how the dump of a value differs from the JSON that the value was just parsed from."""
 
-    def encode_item(self, value: T, source: Source, unknown: UnknownFields | None) -> bytes:
+        def redump(known: Any) -> Any:
+            return self.dump(self.load(_to_text(known)))
+
+        return Survey(self.schema, (self.subject,), value, plain, json.loads(text), redump, is_input=is_input)
+
+    def encode_item(self, value: T, source: Source, ledger: Ledger | None) -> bytes:
         """Encodes an item of a collection, with its secrets, its excluded fields and its unknown fields."""
-        if type(value) in self._exact and not unknown:
+        if type(value) in self._exact and not ledger:
             return self._to_json(value, value)
-        self._check_schema(ValueError, is_stored=True)
+        self._check_schema(InvalidValueError, is_stored=True)
         plain = self.dump(value)
-        path = (self.subject,)
-        if unknown:
-            for loss in unknown.losses(source):
-                raise ValueError(f"{self.schema.format_path(loss)}: {LOSS}")
-            unknown.restore(self.schema, value, plain, path)
+        restored = ledger.restore(self.schema, value, plain) if ledger else []
         text = self._to_json(value, plain)
-        self.check(value, text, unknown)
-        if unknown:
-            unknown.note_write(self.schema, source, [(path, value)])
+        self.check(value, text, ledger)
+        if ledger:
+            ledger.note_write(source, restored)
         return text
 
     def encode(self, value: T, *, reveals: bool = False, subject: str | None = None) -> bytes:
@@ -181,7 +191,7 @@ class Codec(Generic[T]):
         if type(value) in self._exact:
             return self._to_json(value, value)
         if not reveals:
-            self._check_schema(ValueError, is_stored=True)
+            self._check_schema(InvalidValueError, is_stored=True)
         with contextlib.suppress(Exception):  # a serializer and a validator may need the members of a set in one order
             return self._encode_input(value, subject, reveals, _sort_members)
         return self._encode_input(value, subject, reveals, lambda members: None)
@@ -190,7 +200,7 @@ class Codec(Generic[T]):
         """Encodes a value for a caller: with its computed fields, and without its secrets and its excluded fields."""
         if self._annotation is Any or (type(value) is self._annotation and type(value) in SCALARS):
             return encode_public(value, self.subject)
-        self._check_schema(ValueError, is_stored=False)
+        self._check_schema(InvalidValueError, is_stored=False)
         if isinstance(value, Iterator):
             value = list(value)
         try:
@@ -205,7 +215,7 @@ class Codec(Generic[T]):
         try:
             value = self._validator.validate_python(value)
         except ValidationError as error:
-            raise ValueError(describe_invalid(error, self.subject, self.schema)) from None
+            raise InvalidValueError(describe_invalid(error, self.subject, self.schema)) from None
         try:
             plain = self._serializer.to_python(value, mode="json", by_alias=True, warnings=False)
         except (ValueError, TypeError):
@@ -214,7 +224,7 @@ class Codec(Generic[T]):
             try:
                 self._serializer.to_python(value, mode="json", warnings="error")
             except (ValueError, TypeError):
-                raise ValueError(f"{self.subject}: {MISTYPED}") from None
+                raise InvalidValueError(f"{self.subject}: {MISTYPED}") from None
         return value, plain
 
     def _encode_input(self, value: T, subject: str | None, reveals: bool, sort: Callable[[list[Any]], None]) -> bytes:
@@ -222,7 +232,7 @@ class Codec(Generic[T]):
         if self._annotation is not Any:  # which takes neither models nor sets
             _normalize(self.schema, value, plain, sort)
         text = self._to_json(value, plain)
-        back = self.load(text)
+        back = self.load(text, InvalidValueError)
         if type(value) is dict and is_record(back):  # it is the JSON of the record, as a caller would send it
             back = plain
         comparison = Comparison(self.schema, is_revealed=reveals, keeps_unset=self._annotation is not Any)
@@ -246,14 +256,14 @@ def dump_input(value: Any, path: str = "input", *, reveals: bool) -> Any:
         return value
     if isinstance(value, SECRETS):
         if not reveals:
-            raise ValueError(f"{path}: a message takes no secret: keep it in the state, and read it there")
+            raise InvalidValueError(f"{path}: a message takes no secret: keep it in the state, and read it there")
         return dump_input(value.get_secret_value(), path, reveals=True)
     if isinstance(value, SEQUENCES + SETS):
         return [dump_input(part, f"{path}.{index}", reveals=reveals) for index, part in enumerate(value)]
     if isinstance(value, Mapping):
-        keys = to_plain(dict.fromkeys(value))
+        keys = json.loads(encode_public(dict.fromkeys(value), path))
         if len(keys) < len(value) or any(isinstance(key, SECRETS) for key in value):
-            raise ValueError(f"{path}: the keys would not come back from JSON: use strings as keys")
+            raise InvalidValueError(f"{path}: the keys would not come back from JSON: use strings as keys")
         return {key: dump_input(part, f"{path}.{key}", reveals=reveals) for key, part in zip(keys, value.values())}
     cls: type = type(value)
     codec = _codec_of(cls) if is_record(value) else None

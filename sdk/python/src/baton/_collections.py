@@ -8,10 +8,11 @@ from typing import Any, Generic, TypeVar, cast, overload
 
 from ._codec import Codec
 from ._context import Page, Reader, Tx
+from ._errors import InvalidTypeError, InvalidValueError
 from ._handlers import Async
 from ._json import encode_plain
 from ._protocol import Message, check_name
-from ._unknown import UnknownFields
+from ._unknown import Ledger
 
 K = TypeVar("K")
 T = TypeVar("T")
@@ -34,7 +35,7 @@ def _awaited(method: F) -> F:
 
 def _transaction(context: object) -> Tx[Any]:
     if not isinstance(context, Tx):
-        raise TypeError(
+        raise InvalidTypeError(
             "only a transaction can change a collection: declare the handler as a call, or let the task make a call"
         )
     return context
@@ -49,7 +50,7 @@ class Collection(Generic[K, T]):
     def __init__(self, name: str, item: Any) -> None:
         check_name("collection", name)
         if len(name) > 60:
-            raise ValueError(f"the name of the collection {name!r} exceeds 60 characters")
+            raise InvalidValueError(f"the name of the collection {name!r} exceeds 60 characters")
         self.name = name
         self._codec: Codec[T] | None = None if item is bytes else Codec(item, name)
         if self._codec:
@@ -82,29 +83,30 @@ class Collection(Generic[K, T]):
         _transaction(tx)._edit(b"%b%b}" % (encode_plain({"op": op, self._kind: self.name, **fields})[:-1], value))
 
     def _note_removal(self, tx: Tx[Any], is_removed: Callable[[Any], bool]) -> None:
-        if tx._unknown:
-            tx._unknown.note_removal(lambda source: source[0] == self.name and is_removed(source[1]))
+        if tx._ledger:
+            tx._ledger.note_removal(lambda source: source[0] == self.name and is_removed(source[1]))
 
-    def _encode(self, tx: Tx[Any], key: K | None, value: Any) -> bytes:
+    def _encode(self, tx: Tx[Any], key: K, value: Any) -> bytes:
         if not self._codec:
-            return b',"bytes":"%b"' % base64.b64encode(value)
-        return b',"value":' + self._codec.encode_item(value, (self.name, key), _transaction(tx)._unknown)
+            try:
+                return b',"bytes":"%b"' % base64.b64encode(value)
+            except TypeError:
+                raise InvalidTypeError(f"{self.name}: an item is bytes, not {type(value).__name__}") from None
+        return b',"value":' + self._codec.encode_item(value, (self.name, key), _transaction(tx)._ledger)
 
-    def _decode(self, item: Message, unknown: UnknownFields | None = None) -> Any:
+    def _decode(self, item: Message, ledger: Ledger | None = None) -> Any:
         if not self._codec:
             return base64.b64decode(item.get("bytes", ""))
-        return self._codec.decode_item(item.get("value"), (self.name, item[self._place]), unknown)
+        return self._codec.decode_item(item.get("value"), (self.name, item[self._place]), ledger)
 
     async def _select(self, source: Reader, fields: Message) -> Page[K, T]:
         page = await source._read({self._kind: self.name, **fields, **({} if self._codec else {"bytes": True})})
-        unknown = source._unknown_fields() if isinstance(source, Tx) else None
-        return Page(
-            {item[self._place]: self._decode(item, unknown) for item in page.get("items", ())}, page.get("more", False)
-        )
+        items = {item[self._place]: self._decode(item, source._ledger) for item in page.get("items", ())}
+        return Page(items, page.get("more", False))
 
     async def _read_page(self, source: Reader, limit: int, **fields: object) -> Page[K, T]:
         if operator.index(limit) <= 0:
-            raise ValueError("limit must be positive")
+            raise InvalidValueError("limit must be positive")
         return await self._select(
             source, {"limit": min(limit, _PAGE_ITEMS_MAX), **{name: v for name, v in fields.items() if v is not None}}
         )
@@ -127,10 +129,11 @@ class List(Collection[int, T]):
 
     def append(self, tx: Tx[Any], value: T) -> int:
         """Adds an item to the end, and returns its number."""
-        self._edit(tx, "append", {}, self._encode(tx, None, value))
-        numbers = tx._last_numbers()
-        numbers[self.name] = numbers.get(self.name, 0) + 1
-        return numbers[self.name]
+        numbers = _transaction(tx)._last_numbers()
+        number = numbers.get(self.name, 0) + 1
+        self._edit(tx, "append", {}, self._encode(tx, number, value))
+        numbers[self.name] = number
+        return number
 
     def trim(self, tx: Tx[Any], number: int) -> None:
         """Removes the items with numbers up to `number`: at most 1,000 of them, and it stops once they have 4 MiB."""
@@ -162,6 +165,8 @@ class List(Collection[int, T]):
         )
 
     def _check(self, key: int) -> int:
+        if not hasattr(key, "__index__"):
+            raise InvalidTypeError(f"the number of an item is an integer, not {type(key).__name__}")
         return min(max(operator.index(key), 0), 1 << 53)  # a negative number lies before all items
 
 
@@ -194,6 +199,6 @@ class Map(Collection[str, T]):
         )
 
     def _check(self, key: str) -> str:
-        if not isinstance(key, str) or not 1 <= len(key.encode()) <= 1024:
-            raise ValueError("a key is a string of 1 to 1024 bytes of UTF-8")
+        if not isinstance(key, str) or not 1 <= len(key.encode(errors="surrogatepass")) <= 1024:
+            raise InvalidValueError("a key is a string of 1 to 1024 bytes of UTF-8")
         return key

@@ -15,6 +15,7 @@ from typing import Any
 from pydantic import BaseModel
 
 from ._columns import are_surely_same
+from ._errors import InvalidValueError
 from ._json import SCALARS
 from ._parts import SECRETS, SEQUENCES, SETS, Path, is_model, is_record, named_parts, unset_nones, unwrap
 from ._schema import Schema
@@ -48,9 +49,9 @@ class Comparison:
         try:
             self._compare(value, back)
         except _Difference as difference:
-            raise ValueError(f"{self.schema.format_path(path + difference.path)}: {difference.reason}") from None
+            raise InvalidValueError(f"{self.schema.format_path(path + difference.path)}: {difference.reason}") from None
         except RecursionError:
-            raise ValueError(f"{self.schema.format_path(path)}: {TOO_DEEP}") from None
+            raise InvalidValueError(f"{self.schema.format_path(path)}: {TOO_DEEP}") from None
 
     def _compare(self, value: Any, back: Any) -> None:
         cls = type(value)
@@ -120,7 +121,7 @@ class Comparison:
         fields = named_parts(value)
         others = named_parts(back)
         # Box(1) may come back as Box[int](1), which Pydantic takes for the same class.
-        if cls is not type(back) and not (is_model(value) and _is_equal_beside(BaseModel.__eq__, value, back, others)):
+        if cls is not type(back) and not (is_model(value) and is_model(back) and are_same_beside_fields(value, back)):
             remedy = "name the class in the annotation, and tell the members of a union apart by a Literal field"
             if isinstance(back, cls):  # a validator has chosen the subclass
                 remedy = f"create it as {_name(back)}"
@@ -139,13 +140,13 @@ class Comparison:
                 raise _Difference(difference.reason if self.is_revealed else _HIDDEN, difference.path[0]) from None
             raise
         if is_model(value):
-            self._compare_models(value, back, others)
+            self._compare_models(value, back)
         else:
             _compare_dataclasses(value, back, others)
 
-    def _compare_models(self, value: BaseModel, back: BaseModel, fields: Mapping[str, Any]) -> None:
+    def _compare_models(self, value: BaseModel, back: BaseModel) -> None:
         """Compares what two models have beside their fields."""
-        if not _is_equal_beside(BaseModel.__eq__, value, back, fields):
+        if not are_same_beside_fields(value, back):
             raise _Difference(
                 f"a private attribute of {_name(value)} would come back changed, because it is not stored:"
                 " make it a field, which may have exclude=True, or a property"
@@ -179,18 +180,25 @@ def _compare_dataclasses(value: Any, back: Any, fields: Mapping[str, Any]) -> No
     for name in getattr(value, "__dict__", ()):
         if name not in fields and not name.startswith("_") and not hasattr(cls, name) and not hasattr(back, name):
             raise _Difference(f"{_name(value)} has no field {name!r}: add it to the class")
-    if cls.__eq__ is not object.__eq__ and not _is_equal_beside(cls.__eq__, value, back, fields):
+    if cls.__eq__ is object.__eq__ or is_equal(value, back):
+        return
+    twin = copy.copy(value)  # fields may be the same, and yet not ==
+    for name, part in fields.items():
+        object.__setattr__(twin, name, part)
+    if not is_equal(twin, back):
         raise _Difference(f"the {_name(value)} would not equal itself: keep all that its __eq__ compares in fields")
 
 
-def _is_equal_beside(operator: Callable[[Any, Any], Any], record: Any, back: Any, fields: Mapping[str, Any]) -> bool:
-    """Returns whether a record equals `back` once it has the same fields. Those may be the same, and yet not ==."""
-    if is_equal(record, back, operator):
+def are_same_beside_fields(model: BaseModel, other: BaseModel) -> bool:
+    """Compares classes and private attributes. The == of BaseModel does that, for copies without fields."""
+    if is_equal(model, other, BaseModel.__eq__):
         return True
-    twin = copy.copy(record)
-    for name in named_parts(record).keys() & fields.keys():
-        object.__setattr__(twin, name, fields[name])
-    return is_equal(twin, back, operator)
+    copies = [copy.copy(model), copy.copy(other)]
+    for one in copies:
+        vars(one).update(dict.fromkeys(vars(one)))
+        if one.model_extra:
+            one.model_extra.clear()
+    return is_equal(copies[0], copies[1], BaseModel.__eq__)
 
 
 def _compare_times(value: Any, back: Any) -> None:

@@ -8,14 +8,15 @@ from datetime import datetime
 from typing import Any, Generic, Literal, TypeVar, overload
 
 from ._codec import Codec, dump_input
+from ._errors import InvalidValueError
 from ._exchange import Exchange
 from ._handlers import OMITTED, Async, Definition, Function, handler_of
 from ._json import encode_plain
-from ._protocol import AppError, Caller, InvalidValueError, Member, Message, check_name, identity_of, member_of
+from ._protocol import AppError, Caller, Member, Message, check_name, identity_of, member_of
 from ._public import encode_public
 from ._shape import Draft
 from ._state import Changes, State, to_state
-from ._unknown import UnknownFields
+from ._unknown import Ledger
 
 S = TypeVar("S", covariant=True)
 I = TypeVar("I")
@@ -86,6 +87,9 @@ class Reader:
     """A context from which lists and maps can be read: a View, a Tx, a Task or a Login."""
 
     __slots__ = ("_definition", "_message", "_exchange")
+
+    #: Is None in a run that stores nothing.
+    _ledger: Ledger | None = None
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange) -> None:
         self._definition, self._message, self._exchange = definition, message, exchange
@@ -164,12 +168,12 @@ class Tx(View[S]):
     Values are encoded at once, so later changes to them have no effect.
     """
 
-    __slots__ = ("_draft", "_unknown", "_effects", "_edit_bytes", "_closes")
+    __slots__ = ("_draft", "_ledger", "_effects", "_edit_bytes", "_closes")
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
         self._draft: Draft[S] | None = None
-        self._unknown: UnknownFields | None = None
+        self._ledger: Ledger = Ledger()
         self._effects: dict[bytes, list[bytes]] = {}  # by the field of the result
         self._edit_bytes = 0
         self._closes = False
@@ -178,7 +182,7 @@ class Tx(View[S]):
     def state(self) -> S:
         """The state. Change its fields in place, or assign them. After `del`, a field has its default in later runs."""
         if self._draft is None:
-            self._draft = Draft(self._definition.shape, self._base, self._unknown_fields)
+            self._draft = Draft(self._definition.shape, self._base, self._ledger)
         self._exchange.check_open()
         return self._draft.value
 
@@ -204,7 +208,7 @@ class Tx(View[S]):
         """Is push for one member with all its tabs, or for the id of a member or tab. Nobody else can read the push."""
         id = recipient.id if isinstance(recipient, Member) else recipient
         if not isinstance(id, str) or not id:  # a mistake must not reach all members
-            raise ValueError(f"invalid recipient {recipient!r}: pass a member, or the id of a member or tab")
+            raise InvalidValueError(f"invalid recipient {recipient!r}: pass a member, or the id of a member or tab")
         self._add(
             b"pushes",
             b'{"topic":%b,"value":%b,"to":%b}'
@@ -225,9 +229,10 @@ class Tx(View[S]):
         A message takes effect once and in order, after this transaction, or else returns to `on_failure`. Its reply is dropped.
         """
         if not to:
-            raise ValueError("send needs the receiver's id, such as lobby:main")
+            raise InvalidValueError("send needs the receiver's id, such as lobby:main")
         new = NewSession() if open is True else open
         options = _present(ttl_s=new.ttl, identity=new.identity, shared=new.shared) if new else None
+        self._ledger.check_sent(input, "input")
         text = _encode_input(call, input, reveals=False)
         self._add(
             b"messages",
@@ -271,9 +276,9 @@ class Tx(View[S]):
         """
         handler = self._definition.find("alarm", alarm)
         if (after is None) == (at is None):
-            raise ValueError("an alarm needs either after or at")
+            raise InvalidValueError("an alarm needs either after or at")
         if every is not None and not every > 0:
-            raise ValueError(f"every must be positive, not {every}")
+            raise InvalidValueError(f"every must be positive, not {every}")
         fields = _present(
             name=handler.name,
             key=key or None,
@@ -281,6 +286,7 @@ class Tx(View[S]):
             at_ms=_milliseconds(at.timestamp() if at else None),
             every_ms=_milliseconds(every),
         )
+        self._ledger.check_sent(input, "input")
         text = handler.encode_input(input)
         self._add(b"alarms", _with_input(fields, None if text == b"null" else text))
 
@@ -294,6 +300,7 @@ class Tx(View[S]):
     def start_task(self, task: Function, input: object = OMITTED, *, key: str = "") -> None:
         """Starts a task. If it is running with this key, the request fails with `task_running`."""
         handler = self._definition.find("task", task)
+        self._ledger.check_sent(input, "input")
         entry, text = {"name": handler.name, "key": key}, handler.encode_input(input)
         self._add(b"tasks", _with_input(entry, None if text == b"null" else text))
         self._message.setdefault("tasks", []).append(entry)
@@ -311,7 +318,7 @@ class Tx(View[S]):
         """Puts a user out who has come by a login. The user's next request asks `authorize` again. Tickets stay valid."""
         identity = user.identity if isinstance(user, Member) else user
         if not isinstance(identity, str) or not identity:
-            raise ValueError("only a user can be expelled: pass an identity, or a member that has one")
+            raise InvalidValueError("only a user can be expelled: pass an identity, or a member that has one")
         self._add(b"expel", encode_plain(identity))
 
     def close(self) -> None:
@@ -326,13 +333,8 @@ class Tx(View[S]):
     def _edit(self, text: bytes) -> None:
         self._edit_bytes += len(text)
         if self._edit_bytes > _EDIT_BYTES_MAX:
-            raise ValueError("a handler writes at most 3 MiB")
+            raise InvalidValueError("a handler writes at most 3 MiB")
         self._add(b"edits", text)
-
-    def _unknown_fields(self) -> UnknownFields | None:
-        if self._unknown is None:
-            self._unknown = UnknownFields()
-        return self._unknown
 
     def _last_numbers(self) -> dict[str, int]:
         """Returns the number of the last item of each list, which this run's edits update."""
@@ -347,13 +349,13 @@ class Tx(View[S]):
         return await self._exchange.ask(b"read", fields)
 
     def _finish_state(self) -> tuple[Changes, State | None]:
-        return self._draft.finish(self._unknown) if self._draft else ({}, None)
+        return self._draft.finish(self._ledger) if self._draft else ({}, None)
 
     def _finish(self) -> tuple[bytes, State | None]:
         """Returns the effects as members of the message result, and the new state if it has changed."""
         changes, state = self._finish_state()
-        if self._unknown:
-            self._unknown.check_copies()
+        if self._ledger and not self._closes:
+            self._ledger.check_stored()
         fields = _encode_changes(changes) if changes else b""
         for field, texts in self._effects.items():
             fields += b',"%b":[%b]' % (field, b",".join(texts))
@@ -366,7 +368,11 @@ class Task(Reader, Generic[S]):
     The attempt gets asyncio.CancelledError when the task is cancelled or times out, or the connection to its node ends.
     """
 
-    __slots__ = ()
+    __slots__ = ("_ledger",)
+
+    def __init__(self, definition: Definition, message: Message, exchange: Exchange) -> None:
+        super().__init__(definition, message, exchange)
+        self._ledger: Ledger = Ledger(counts=False)
 
     @property
     def key(self) -> str:
@@ -419,19 +425,21 @@ class Task(Reader, Generic[S]):
 
     async def _read_state(self) -> S:
         page = await self._read({"state": True})
-        state: S = self._definition.shape.read(to_state(page.get("state", {})))
+        state: S = self._definition.shape.read(to_state(page.get("state", {})), self._ledger)
         return state
 
     async def _emit(self, value: object) -> None:
-        text = encode_for_task("an output", lambda: encode_public(value, "output"))
+        text = check_size("an output", encode_public(value, "output"))
         await self._exchange.ask(b"emit", b'"value":' + text)
 
     async def _checkpoint(self, value: object) -> None:
-        text = encode_for_task("a checkpoint", lambda: _CHECKPOINT.encode(value))
+        self._ledger.check_sent(value, "checkpoint")
+        text = check_size("a checkpoint", _CHECKPOINT.encode(value))
         await self._exchange.ask(b"checkpoint", b'"value":' + text)
 
     async def _call(self, call: Function | str, input: object) -> Any:
-        text = encode_for_task("the input of a call", lambda: _encode_input(call, input, reveals=True))
+        self._ledger.check_sent(input, "input")
+        text = check_size("the input of a call", _encode_input(call, input, reveals=True))
         response = await self._exchange.ask(b"call", b'"name":"%b","value":%b' % (_name_of(call).encode(), text))
         return (
             response.get("reply")
@@ -521,12 +529,8 @@ def _milliseconds(seconds: float | None) -> int | None:
     return None if seconds is None else max(0, math.ceil(round(seconds * 1000, 3)))
 
 
-def encode_for_task(subject: str, encode: Callable[[], bytes]) -> bytes:
-    """Returns the JSON of a value that a task sends. Its errors have codes, by which the node ends the task."""
-    try:
-        text = encode()
-    except ValueError as error:
-        raise InvalidValueError(str(error)) from None
+def check_size(subject: str, text: bytes) -> bytes:
+    """Returns the JSON of a value that a task sends, or raises the error with which the node would refuse it."""
     if len(text) > _VALUE_BYTES_MAX:
         raise AppError("value_too_large", f"{subject} has at most {_VALUE_BYTES_MAX} bytes, not {len(text)}")
     return text

@@ -6,6 +6,7 @@ import traceback
 from collections.abc import Iterable
 from typing import Any, Protocol
 
+from ._errors import InvalidValueError
 from ._exchange import Exchange
 from ._json import encode_plain
 from ._protocol import MESSAGE_BYTES_MAX, AppError, Message, error_of, leaves, quotes_input
@@ -126,7 +127,7 @@ class Dispatcher:
             else:
                 result, state = await run_handler(definition, work, exchange, base)
             if len(result) + len("[]") > MESSAGE_BYTES_MAX:
-                raise ValueError(f"the reply, changes and pushes exceed {MESSAGE_BYTES_MAX} bytes")
+                raise InvalidValueError(f"the reply, changes and pushes exceed {MESSAGE_BYTES_MAX} bytes")
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as raised:  # also SystemExit, as from argparse, and the CancelledError of something that the handler has awaited
@@ -170,4 +171,5 @@ def _failed(work: Message, raised: BaseException) -> bytes:
             log.error("%s %s of %r has failed\n%s", *subject, "\n".join(stacks))
         else:
             log.error("%s %s of %r has failed", *subject, exc_info=raised)
-    return encode_plain({"type": "result", "id": work["id"], "error": error_of(raised)})
+    error = error_of(raised, is_request=work.get("kind") in ("call", "query"))
+    return encode_plain({"type": "result", "id": work["id"], "error": error})

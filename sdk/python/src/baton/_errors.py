@@ -66,6 +66,20 @@ class KeyReusedError(BatonError):
     """The idempotency key was used before with another method or input."""
 
 
+class Refusal(Exception):
+    """The SDK refuses what it was given, and would refuse it again. So its code is one that ends a task."""
+
+    code = "bad_payload"
+
+
+class InvalidValueError(Refusal, ValueError):
+    """Refuses a value, a key or a name."""
+
+
+class InvalidTypeError(Refusal, TypeError):
+    """Refuses an argument for its type."""
+
+
 _CLASS_BY_CODE = {
     code: error_class
     for error_class, codes in {

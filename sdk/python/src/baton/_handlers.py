@@ -8,8 +8,10 @@ from functools import cached_property
 from typing import Any, Generic, Literal, TypeVar
 
 from ._codec import Codec
+from ._errors import InvalidValueError
 from ._protocol import AppError, Message, check_name
 from ._shape import Shape
+from ._unknown import LOSS, Ledger
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -86,15 +88,21 @@ class Handler:
     def reply(self) -> Codec[Any]:
         return Codec(self._annotation("return"), "result")
 
-    def start(self, context: object, input: Any, *, is_stored: bool = False) -> Async[Any]:
-        """Validates an input, and returns the coroutine. Raises an AppError for invalid input. See Codec.decode_stored."""
-        if self._parameter is None or (input is None and self._parameter.default is not inspect.Parameter.empty):
-            return self.function(context)
+    def decode_input(self, input: Any, ledger: Ledger | None = None) -> tuple[Any, ...]:
+        """Returns the arguments of the function that follow its context. Raises an AppError for invalid input.
+
+        An input that was stored comes with a ledger, which notes what the handler does not understand.
+        """
+        if self._parameter is None:
+            if input and ledger is not None:
+                raise InvalidValueError(f"input: {self.name} takes none, so {LOSS}")
+            return ()
+        if input is None and self._parameter.default is not inspect.Parameter.empty:
+            return ()
         try:
-            value = self.input.decode_stored(input) if is_stored else self.input.decode(input)
+            return (self.input.decode(input) if ledger is None else self.input.decode_stored(input, ledger),)
         except ValueError as error:
             raise AppError("bad_payload", str(error), permanent=True) from None
-        return self.function(context, value)
 
     def encode_input(self, value: object, *, reveals: bool = False) -> bytes:
         """Raises ValueError unless the handler would get this value. See Codec.encode."""
@@ -102,10 +110,10 @@ class Handler:
         if (value is OMITTED and default is not inspect.Parameter.empty) or (value is None and default is None):
             return b"null"
         if self._parameter is None:
-            raise ValueError(f"input: {self.name} takes none: add a parameter, or leave the input out")
+            raise InvalidValueError(f"input: {self.name} takes none: add a parameter, or leave the input out")
         text = self.input.encode(None if value is OMITTED else value, reveals=reveals)
         if text == b"null" and default is not inspect.Parameter.empty:
-            raise ValueError(
+            raise InvalidValueError(
                 f"input: {self.name} would get its default instead of None: make None the default, or leave the input out"
             )
         return text

@@ -9,8 +9,16 @@ from ._exchange import Exchange
 from ._handlers import Definition
 from ._protocol import Message
 from ._state import Changes, State, apply_changes, to_state
+from ._unknown import Ledger, Source, Survey
 
 _FIELDS: Codec[Any] = Codec(Any, "state")
+
+
+class _NoLedger(Ledger):
+    """No other version has a claim to the items of a migration, so a write drops what their class does not know."""
+
+    def note_read(self, source: Source, survey: Survey) -> None:
+        pass
 
 
 class Migration(Tx[dict[str, Any]]):
@@ -20,15 +28,13 @@ class Migration(Tx[dict[str, Any]]):
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         super().__init__(definition, message, exchange, base)
+        self._ledger = _NoLedger()
         self._fields = {key: json.loads(text) for key, text in base.items()}
 
     @property
     def state(self) -> dict[str, Any]:
         self._exchange.check_open()
         return self._fields
-
-    def _unknown_fields(self) -> None:
-        """No other version has a claim to the items, so a write drops what their class does not know."""
 
     def _finish_state(self) -> tuple[Changes, State | None]:
         """Raises ValueError unless the fields are JSON that the type's class can read. Otherwise no handler could run again."""

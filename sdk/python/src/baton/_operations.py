@@ -13,7 +13,7 @@ import httpx
 from ._access import NOT_GIVEN, restriction
 from ._cluster import Cluster, Operation
 from ._codec import Codec, dump_input
-from ._errors import BatonError, SessionExistsError, UnknownSessionError
+from ._errors import BatonError, InvalidTypeError, InvalidValueError, SessionExistsError, UnknownSessionError
 
 #: As the old value of `cas`: the key must not exist. None is JSON's null.
 MISSING: Final = object()
@@ -249,7 +249,7 @@ class SessionOperations:
         if key is None:
             key = secrets.token_hex(16)
         elif not re.fullmatch("[ -~]{1,255}", key) or key != key.strip():
-            raise ValueError(
+            raise InvalidValueError(
                 "idempotency_key must have 1 to 255 printable ASCII characters, and no space at either end"
             )
         try:
@@ -273,9 +273,9 @@ class SessionOperations:
 
 def _escape(name: str) -> str:
     if not isinstance(name, str):
-        raise TypeError(f"an id, a method or a key is a string, not {name!r}")
+        raise InvalidTypeError(f"an id, a method or a key is a string, not {name!r}")
     if name in ("", ".", ".."):  # httpx and proxies resolve dot segments, and would request another resource
-        raise ValueError(f"invalid id, method or key {name!r}")
+        raise InvalidValueError(f"invalid id, method or key {name!r}")
     return quote(name, safe="")
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ._errors import BatonError
+from ._errors import BatonError, InvalidValueError, Refusal
 from ._problems import describe_invalid
 
 SUBPROTOCOL = "baton-app.1"
@@ -21,8 +21,8 @@ Message = dict[str, Any]
 @functools.lru_cache(maxsize=1024)
 def check_name(noun: str, name: str) -> bytes:
     """Returns the name of a session type, a handler, a topic or an error code as JSON. Raises ValueError if it is invalid."""
-    if not re.fullmatch(r"[A-Za-z0-9_.-]{1,64}", name):
-        raise ValueError(f"invalid {noun} {name!r}: use 1 to 64 letters, digits and any of _.-")
+    if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_.-]{1,64}", name):
+        raise InvalidValueError(f"invalid {noun} {name!r}: use 1 to 64 letters, digits and any of _.-")
     return b'"%b"' % name.encode()
 
 
@@ -44,12 +44,6 @@ class AppError(Exception):
 
 class PermanentError(Exception):
     """Fails an alarm or a task without a retry. Its code is `handler_error`."""
-
-
-class InvalidValueError(ValueError):
-    """Refuses a value of a task that has no exact JSON. Its code is the one with which a node refuses such a value in Go."""
-
-    code = "bad_payload"
 
 
 def leaves(raised: BaseException) -> list[BaseException]:
@@ -76,8 +70,8 @@ def quotes_input(raised: BaseException) -> bool:
     return False
 
 
-def _codes_in(raised: BaseException) -> list[str]:
-    """Returns the codes of Baton's errors in an exception, in its group, and in what it was raised `from`.
+def _list_causes(raised: BaseException) -> list[BaseException]:
+    """Returns an exception, those in its group, and what they were raised `from`.
 
     An exception that was only being handled does not count, because the handler may have failed for another reason.
     """
@@ -88,25 +82,30 @@ def _codes_in(raised: BaseException) -> list[str]:
         if id(error) not in seen:
             seen[id(error)] = error
             waiting += [*leaves(error), error.__cause__] if error.__cause__ else leaves(error)
-    # The code of a BatonError may come from a proxy, and be any JSON.
-    return sorted({str(e.code) for e in seen.values() if isinstance(e, (AppError, BatonError, InvalidValueError))})
+    return list(seen.values())
 
 
-def error_of(raised: BaseException) -> Message:
-    """Converts an exception for the node. The traceback stays in the app. In a group, the first AppError counts."""
+def error_of(raised: BaseException, *, is_request: bool = False) -> Message:
+    """Converts an exception for the node. The traceback stays in the app. In a group, the first AppError counts.
+
+    A request, which is a call or a query, fails with the code of a Refusal, because its caller may be a task, and gets
+    no causes. Other handlers fail with handler_error, so that the node tries them again, maybe in another app.
+    """
     inner = leaves(raised)
-    codes = _codes_in(raised)
+    errors = _list_causes(raised)
+    # The code of a BatonError may come from a proxy, and be any JSON.
+    codes = sorted({str(error.code) for error in errors if isinstance(error, (AppError, BatonError, Refusal))})
     raised = next((leaf for kind in (AppError, PermanentError) for leaf in inner if isinstance(leaf, kind)), inner[0])
+    code = Refusal.code if is_request and any(isinstance(error, Refusal) for error in errors) else "handler_error"
+    permanent = isinstance(raised, PermanentError)
     if isinstance(raised, AppError):
-        code, message, permanent = raised.code, str(raised.message), raised.permanent
+        code = raised.code
+        message = str(raised.message)
+        permanent = raised.permanent
     elif isinstance(raised, ValidationError):
-        code, message, permanent = "handler_error", describe_invalid(raised, raised.title), False
+        message = describe_invalid(raised, raised.title)
     else:
-        code, message, permanent = (
-            "handler_error",
-            str(raised) or type(raised).__name__,
-            isinstance(raised, PermanentError),
-        )
+        message = str(raised) or type(raised).__name__
     error: Message = {"code": code, "message": message[:1000].encode(errors="replace").decode()}
     if causes := [other for other in codes if other != code]:
         error["causes"] = causes[:_CAUSES_MAX]

@@ -7,6 +7,7 @@ from typing import Any
 from pydantic import BaseModel
 
 from ._comparison import is_equal
+from ._errors import InvalidValueError
 from ._json import SCALARS, encode_plain, to_plain
 from ._parts import descendants, field_names, is_model, named_parts
 from ._problems import describe_unwritable
@@ -30,7 +31,7 @@ def encode_public(value: object, subject: str) -> bytes:
         plain = to_plain(value)
         text = encode_plain(plain)
     except (ValueError, TypeError):
-        raise ValueError(describe_unwritable(_ANY, value, (subject,))) from None
+        raise InvalidValueError(describe_unwritable(_ANY, value, (subject,))) from None
     check_hidden(value, plain, subject)
     return text
 
@@ -52,7 +53,7 @@ def check_hidden(value: Any, plain: Any, subject: str) -> None:
             waiting += [getattr(part, name, None) for name in _shown_names(cls)]
             waiting += part.model_extra.values() if is_model(part) and part.model_extra else ()
         elif hasattr(cls, "__next__"):
-            raise ValueError(f"{subject}: the elements of an iterator cannot be checked: make it a list")
+            raise InvalidValueError(f"{subject}: the elements of an iterator cannot be checked: make it a list")
         else:
             waiting += named_parts(part).values()
 
@@ -61,17 +62,17 @@ def _check_record(record: Any, plain: Any, subject: str) -> None:
     cls: Any = type(record)
     schema = schema_of(cls)
     if schema.exposure:
-        raise ValueError(f"{subject}: {schema.exposure}")
+        raise InvalidValueError(f"{subject}: {schema.exposure}")
     if not schema.may_hide:
         return
     try:  # Pydantic writes a part of another type as it is, and only warns
         list_adapter(cls).dump_python([record], mode="json", warnings="error")
     except (ValueError, TypeError):
-        raise ValueError(f"{subject}: {cls.__name__}: {MISTYPED}") from None
+        raise InvalidValueError(f"{subject}: {cls.__name__}: {MISTYPED}") from None
     for name, field, keys in _overridden_fields(cls):
         is_excluded = field.excludes and field.excludes(getattr(record, name))
         if is_excluded and any(type(part) is dict and keys <= part.keys() for _, part in descendants(plain)):
-            raise ValueError(
+            raise InvalidValueError(
                 f"{subject}: {cls.__name__}.{name} is excluded, but the annotation names a base class that shows it:"
                 f" annotate the value as {cls.__name__}"
             )

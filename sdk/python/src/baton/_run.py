@@ -2,13 +2,15 @@
 
 from typing import Any
 
-from ._context import Applicant, Login, StateNeeded, Task, Tx, View, claims_of, encode_for_task
+from ._context import Applicant, Login, StateNeeded, Task, Tx, View, check_size, claims_of
+from ._errors import InvalidValueError
 from ._exchange import Exchange
-from ._handlers import Definition, Error, Failure, Outcome
+from ._handlers import Definition, Error, Failure, Handler, Outcome
 from ._json import encode_plain
 from ._migration import Migration
 from ._protocol import Message, PermanentError, leaves, member_of
 from ._state import State
+from ._unknown import Ledger
 
 LOGIN_KINDS = ("authorize", "authorize_open")
 
@@ -24,9 +26,8 @@ async def run_handler(
     fields = b""
     if tx is None or kind == "call":
         handler = definition.find(kind, run["name"])
-        reply = await handler.start(
-            tx or View(definition, run, exchange, base), run.get("input"), is_stored=bool(run.get("sender"))
-        )
+        arguments = handler.decode_input(run.get("input"), tx._ledger if tx and run.get("sender") else None)
+        reply = await handler.function(tx or View(definition, run, exchange, base), *arguments)
         exchange.check_awaited()
         if reply is not None:
             fields = b',"reply":' + handler.reply.encode_reply(reply)
@@ -40,11 +41,13 @@ async def run_handler(
 async def _run_without_reply(definition: Definition, run: Message, tx: Tx[Any]) -> None:
     kind = run["kind"]
     if kind == "alarm":
-        await definition.find(kind, run["name"]).start(tx, run.get("input"), is_stored=True)
+        alarm = definition.find(kind, run["name"])
+        await alarm.function(tx, *alarm.decode_input(run.get("input"), tx._ledger))
     elif kind == "task_result":
         task, error = definition.find("task", run["name"]), _error(run)
         if task.done:
-            await task.done(tx, Outcome(tx.key, None if error else task.reply.decode_stored(run.get("input")), error))
+            result = None if error else task.reply.decode_stored(run.get("input"), tx._ledger)
+            await task.done(tx, Outcome(tx.key, result, error))
     elif kind == "migrate":
         hook = definition.hooks.get(kind)
         if hook and await hook(tx, run["input"]) is not None:
@@ -83,13 +86,27 @@ def _failure(run: Message) -> Failure:
 async def run_attempt(definition: Definition, task: Message, exchange: Exchange) -> bytes:
     """Returns the message result."""
     handler = definition.find("task", task["name"])
-    result = await handler.start(Task(definition, task, exchange), task.get("input"), is_stored=True)
+    arguments = _decode_task_input(handler, task.get("input"))
+    context: Task[Any] = Task(definition, task, exchange)
+    result = await handler.function(context, *arguments)
     try:
         exchange.check_awaited()
-        reply = encode_for_task("the result of a task", lambda: handler.reply.encode(result))
+        context._ledger.check_sent(result, "result")
+        reply = check_size("the result of a task", handler.reply.encode(result))
     except (RuntimeError, ValueError) as error:
         raise PermanentError(str(error)) from error
     return b'{"type":"result","id":%d,"reply":%b}' % (exchange.id, reply)
+
+
+def _decode_task_input(handler: Handler, input: Any) -> tuple[Any, ...]:
+    """Refuses an input that the task does not understand before the task has any effect, because no commit follows."""
+    ledger = Ledger()
+    try:
+        arguments = handler.decode_input(input, ledger)
+        ledger.check_stored()
+    except InvalidValueError as refusal:
+        raise ValueError(str(refusal)) from None  # no Refusal, because the next attempt may run in another version
+    return arguments
 
 
 async def run_login(definition: Definition, run: Message, exchange: Exchange) -> bytes:

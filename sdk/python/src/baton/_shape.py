@@ -8,16 +8,17 @@ import dataclasses
 import enum
 import functools
 import json
-from collections.abc import Callable, MutableMapping, MutableSequence, MutableSet
+from collections.abc import MutableMapping, MutableSequence, MutableSet
 from typing import Any, Generic, TypeVar
 
 from pydantic import BaseModel
 
 from ._codec import Codec
+from ._errors import InvalidValueError
 from ._json import encode_plain
-from ._parts import ABSENT, descendants, field_names, is_record, placed_parts, unwrap
+from ._parts import ABSENT, Path, descendants, field_names, is_record
 from ._state import Changes, State, apply_changes, to_state
-from ._unknown import LOSS, STATE, UnknownFields
+from ._unknown import LOSS, STATE, Ledger
 
 S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
@@ -49,9 +50,11 @@ class Shape(Generic[S]):
         """Returns a new object. Raises ValueError if the class rejects the state."""
         return self.codec.load(_join(state))
 
-    def read(self, state: State) -> S:
+    def read(self, state: State, ledger: Ledger | None = None) -> S:
         """Is load for a run that stores nothing. It refuses a state that would look different in the next run."""
         value = self.load(state)
+        if ledger is not None:
+            ledger.note_read(STATE, self.codec.survey(value, self.codec.dump(value), _join(state)))
         if self.codec.schema.runs_code and not (state.is_exact or state.is_steady):
             plain = self.codec.dump(value)
             if plain != json.loads(_join(state)):
@@ -79,55 +82,47 @@ class Shape(Generic[S]):
 class Draft(Generic[S_co]):
     """The state of one transaction."""
 
-    __slots__ = ("value", "_shape", "_base", "_loaded")
+    __slots__ = ("value", "_shape", "_base", "_loaded", "_losses")
 
-    def __init__(self, shape: Shape[Any], base: State, unknown: Callable[[], UnknownFields | None]) -> None:
+    def __init__(self, shape: Shape[Any], base: State, ledger: Ledger) -> None:
         self._shape = shape
         self._base = base
         self.value: S_co = shape.load(base)
         #: The dump of the value as it was loaded. It may differ from the base, which another version may have written.
         self._loaded = base
+        #: Where no write could give the base again. The keys of the state that have such a place cannot be changed.
+        self._losses: list[Path] = []
         if not base.is_exact:
             plain = shape.codec.dump(self.value)
             self._loaded = shape.to_state(self.value, plain)
-            if not base.items() <= self._loaded.items() and (fields := unknown()) is not None:
-                shape.codec.note_read(self.value, plain, _join(base), STATE, fields)
+            if not base.items() <= self._loaded.items():
+                survey = shape.codec.survey(self.value, plain, _join(base))
+                ledger.note_read(STATE, survey)
+                self._losses = survey.losses
 
-    def finish(self, unknown: UnknownFields | None) -> tuple[Changes, State | None]:
+    def finish(self, ledger: Ledger) -> tuple[Changes, State | None]:
         """Returns the changes, and the new state if there are any. Raises ValueError if they would lose something."""
         shape = self._shape
         base = self._base
         deleted = self._reset_deleted()
         plain = shape.codec.dump(self.value)
-        dump = self._keep_unknown(plain, unknown) if unknown else shape.to_state(self.value, plain)
+        dump = shape.to_state(self.value, plain)
+        for path in self._losses:
+            if dump.get(path[1]) != self._loaded.get(path[1]) or path[1] in deleted:
+                raise InvalidValueError(f"{shape.codec.schema.format_path(path)}: {LOSS}")
+        if ledger:
+            ledger.note_write(STATE, ledger.restore(shape.codec.schema, self.value, plain))
+            dump = shape.to_state(self.value, plain)
         changes: Changes = {key: text for key, text in dump.items() if text != base.get(key) and key not in deleted}
         if deleted or dump.keys() != base.keys():
             changes |= {key: None for key in base if key in deleted or (key in self._loaded and key not in dump)}
+        for path in self._losses:
+            changes.pop(path[1], None)
         state = apply_changes(base, changes) if changes else base
-        shape.codec.check(self.value, _join(state), unknown)
-        if unknown:
-            parts = placed_parts(shape.codec.schema, unwrap(self.value), plain)
-            written = [((_SUBJECT, key), parts.get(key, self.value)) for key in changes if key in plain]
-            unknown.note_write(shape.codec.schema, STATE, written)
-        elif not deleted:
+        shape.codec.check(self.value, _join(state), ledger)
+        if not (ledger or deleted or self._losses):
             state.is_exact = True
         return changes, state if changes else None
-
-    def _keep_unknown(self, plain: Any, unknown: UnknownFields) -> State:
-        """Returns the dump with all that another version has stored, or refuses a change that would lose some."""
-        shape = self._shape
-        changed = shape.to_state(self.value, plain)
-        unknown.restore(shape.codec.schema, self.value, plain, (_SUBJECT,))
-        dump = shape.to_state(self.value, plain)
-        for path in unknown.losses(STATE):
-            key = path[1]
-            if changed.get(key) != self._loaded.get(key):
-                raise ValueError(f"{shape.codec.schema.format_path(path)}: {LOSS}")
-            if key in self._base:
-                dump[key] = self._base[key]
-            else:
-                dump.pop(key, None)
-        return dump
 
     def _reset_deleted(self) -> list[str]:
         """Gives the fields that were removed with `del` their defaults, and returns their keys."""

@@ -1,14 +1,14 @@
-"""Keeps what another version of the app has stored, or refuses the write that would lose it.
+"""What a transaction has read and does not understand must still be stored when it commits, or it is refused.
 
-When a transaction reads a value, it compares the value's dump with the stored JSON. The fields that only the stored
-JSON has are kept for their record or dict, and are added to that object's JSON wherever the transaction writes it.
-Any other difference is a loss: the item, or the field of the state, can be read but not changed.
+A read compares the dump of a value with its stored JSON. The fields that only the stored JSON has are kept for their
+record or dict, and are added to that object's JSON wherever it is written in the state or in an item. Any other
+difference is a loss, which no write can put back. The Ledger counts both, and never asks what has become of an object.
 """
 
 import contextlib
 import dataclasses
 import functools
-import itertools
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from datetime import date, time, timedelta
 from decimal import Decimal
@@ -17,184 +17,178 @@ from uuid import UUID
 
 from pydantic import TypeAdapter
 
+from ._errors import InvalidValueError
 from ._json import SCALARS, encode_plain
 from ._parts import SECRETS, SETS, Path, descendants, is_model, is_record, named_parts, placed_parts, unwrap
 from ._schema import Schema
 
-#: The name of a collection and the key of an item, or STATE.
+#: The name of a collection and the key of an item, or STATE, or INPUT.
 Source = tuple[str, Any]
-STATE: Source = ("", None)
+STATE: Source = ("", "state")
+INPUT: Source = ("", "input")
 
-_REMEDY = "leave the change to that version, or raise state_version and convert the value in `migrate`"
-LOSS = f"this write would lose data of another version of the app: {_REMEDY}"
+LOSS = (
+    "this would lose data of another version of the app: leave the work to that version, or let the class keep all"
+    ' fields with extra="allow", or raise state_version and convert the value in `migrate`'
+)
 
-#: The entry of a model's __dict__ by which the model and its copies find what is kept for them. Pydantic treats it
-#: like the value of a cached_property: model_copy copies it, and neither == nor a dump looks at it.
-_MARK = "_baton_origin"
-_marks = itertools.count()
+#: The entry of a model's __dict__ with what is kept for it. Pydantic treats it like the value of a cached_property:
+#: model_copy copies it, and neither == nor a dump looks at it.
+_MARK = "_baton_kept"
+
+#: The key and the JSON of an unknown field.
+_Field = tuple[str, bytes]
 
 
 @dataclasses.dataclass
 class _Kept:
     """How the stored JSON of one record or dict differs from its dump. The dicts are by JSON key."""
 
-    source: Source
     path: Path
-    cls: type
     #: The fields that the dump lacks.
-    unknown: dict[str, Any] = dataclasses.field(default_factory=dict)
-    #: The dumped and the stored form of the scalars that were read as something else, as by an enum's _missing_.
-    forms: dict[str, tuple[Any, Any]] = dataclasses.field(default_factory=dict)
+    unknown: dict[str, Any]
     #: The defaults that the stored JSON lacks.
-    defaults: dict[str, Any] = dataclasses.field(default_factory=dict)
-    is_lost: bool = False
+    defaults: dict[str, Any]
 
 
-class UnknownFields:
-    """What one transaction has read and does not know. It is false while there is nothing of that kind."""
+class Ledger:
+    """What one run has read and does not understand. It is false while there is nothing of that kind.
 
-    def __init__(self) -> None:
-        self._kept: dict[int, _Kept] = {}  # by the id of the object
-        self._marked: dict[int, _Kept] = {}  # by the mark of the model
-        #: All objects of the values that have something kept, by id. None of them is a copy.
-        self._originals: dict[int, Any] = {}
-        self._losses: dict[Source, list[Path]] = {}
-        #: What is kept for the values that were replaced or removed, and the origins of what was written.
-        self._replaced: list[_Kept] = []
-        self._written: set[tuple[Source, Path]] = set()
-        #: For each class, where a new object of it was written.
-        self._new: dict[type, str] = {}
+    A task has no commit to check, and may read without end. So its ledger only knows the objects, and `counts` nothing.
+    """
+
+    def __init__(self, *, counts: bool = True) -> None:
+        self._counts = counts
+        self._is_empty = True
+        #: What is kept for the objects that are no models, by id. Each object is held, so that its id stays in use.
+        self._kept: dict[int, tuple[_Kept, Any]] = {}
+        #: The unknown fields that were read, each with its place for an error. A loss is a field that nothing writes.
+        self._read: list[tuple[_Field, str]] = []
+        #: Those that each source has now.
+        self._stored: dict[Source, list[_Field]] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._kept or self._losses)
+        return not self._is_empty
 
-    def note_read(
-        self, schema: Schema, source: Source, value: Any, plain: Any, stored: Any, redump: Callable[[Any], Any]
-    ) -> None:
-        """Compares the dump of a value with its stored JSON, which this changes. `redump` parses JSON and dumps it."""
-        path = (source[0] or "state",)
-        survey = _Survey(schema, source)
-        losses = list(survey.visit(value, plain, stored, path))
-        if unknown := [(*kept.path, key) for _, kept in survey.found for key in kept.unknown]:
-            # The class may read a key that it does not write, such as a former name. A write would then store the
-            # field twice, and each version of the app would see only its own changes.
-            try:
-                losses += _changed_paths(plain, redump(stored), path)
-            except ValueError:
-                losses += unknown
-        if losses:
-            self._losses[source] = losses
-            if source != STATE and type(value) not in SCALARS:
-                survey.found.append((value, _Kept(source, path, type(value), is_lost=True)))
+    def note_read(self, source: Source, survey: "Survey") -> None:
+        """The losses of the state do not count here, because its other keys can still be written; see Draft."""
+        fields = [((repr(source), b""), survey.place(path)) for path in survey.losses if source != STATE]
         for part, kept in survey.found:
-            self._kept[id(part)] = kept
+            fields += [((key, encode_plain(one)), survey.place((*kept.path, key))) for key, one in kept.unknown.items()]
             if is_model(part):
-                vars(part)[_MARK] = mark = next(_marks)
-                self._marked[mark] = kept
-        if survey.found:
-            self._originals |= {id(part): part for _, part in descendants(value)}
+                vars(part)[_MARK] = kept
+            else:
+                self._kept[id(part)] = kept, part
+        if not fields:
+            return
+        self._is_empty = False
+        if self._counts and source not in self._stored:  # otherwise the run has read or written the source before
+            self._read += fields
+            self._stored[source] = [] if source == INPUT else [field for field, _ in fields]
 
-    def losses(self, source: Source) -> list[Path]:
-        """Returns where a write would lose something of a value that was read."""
-        return self._losses.get(source, [])
+    def restore(self, schema: Schema, value: Any, plain: Any) -> list[_Field]:
+        """Adds to the dump of a value what is kept for its objects, and returns those fields."""
+        return list(self._restore(schema, value, plain, is_root=True))
 
-    def restore(self, schema: Schema, value: Any, plain: Any, path: Path) -> None:
-        """Adds to the dump of a value what is kept for its objects. Raises ValueError if one has no place there."""
-        restored = set(self._restore(schema, value, plain, is_root=True))
-        for inner, part in descendants(value, path):
-            if kept := self._find(part):
-                if id(part) not in restored:
-                    raise ValueError(f"{schema.format_path(inner)}: {LOSS}")
-                self._written.add((kept.source, kept.path))
-
-    def note_write(self, schema: Schema, source: Source, parts: Iterable[tuple[Path, Any]]) -> None:
-        """Notes that a value was replaced, and the parts that were written for it."""
-        self.note_removal(lambda other: other == source)
-        for path, value in parts:
-            for inner, part in descendants(value, path):
-                if id(part) not in self._originals and not self._find(part):
-                    self._new.setdefault(type(part), schema.format_path(inner))
+    def note_write(self, source: Source, restored: list[_Field]) -> None:
+        self._stored[source] = restored
 
     def note_removal(self, is_removed: Callable[[Source], bool]) -> None:
-        self._replaced += [kept for kept in self._kept.values() if is_removed(kept.source)]
+        self._stored |= {source: [] for source in self._stored if is_removed(source)}
 
-    def check_copies(self) -> None:
-        """Raises ValueError if an object for which something is kept is gone, and a new object may be its copy."""
-        for kept in self._replaced:
-            if (kept.source, kept.path) not in self._written and kept.cls in self._new:
-                raise ValueError(
-                    f"{self._new[kept.cls]}: this new {kept.cls.__name__} may replace one with data of another version"
-                    f" of the app: change that one in place, remove it in a call of its own, {_REMEDY}"
-                )
+    def check_stored(self) -> None:
+        """Raises ValueError unless all that was read is still stored."""
+        stored = Counter(field for fields in self._stored.values() for field in fields)
+        for field, place in self._read:
+            stored[field] -= 1
+            if stored[field] < 0:
+                raise InvalidValueError(f"{place}: {LOSS}")
+
+    def check_sent(self, value: Any, subject: str) -> None:
+        """Raises ValueError if an input or a result has an object with unknown fields, which would arrive without them."""
+        if self and any(self._find(part) for _, part in descendants(value)):
+            raise InvalidValueError(f"{subject}: {LOSS}")
 
     def _find(self, value: Any) -> _Kept | None:
-        if is_model(value):
-            return self._marked.get(vars(value).get(_MARK, -1)) or self._kept.get(id(value))
-        return self._kept.get(id(value))
+        return vars(value).get(_MARK) if is_model(value) else self._kept.get(id(value), (None,))[0]
 
-    def _restore(self, schema: Schema, value: Any, plain: Any, *, is_root: bool = False) -> Iterator[int]:
-        """Yields the ids of the objects whose JSON it has completed."""
+    def _restore(self, schema: Schema, value: Any, plain: Any, *, is_root: bool = False) -> Iterator[_Field]:
+        """Yields the fields that it has added."""
         value = unwrap(value)
         parts = placed_parts(schema, value, plain)
         kept = self._find(value)
-        if kept and not kept.is_lost and type(plain) is dict and (is_root or _is_dump_of(parts, plain)):
-            yield id(value)
-            for key, (loaded, stored) in kept.forms.items():
-                if key in plain and plain[key] == loaded:
-                    plain[key] = stored
+        if kept and type(plain) is dict and (is_root or _is_dump_of(parts, plain)):
             # The other version might take a default for a former name, or for another member of a union.
-            for key in _unassigned_keys(schema, value, plain) if kept.unknown else ():
+            for key in _unassigned_keys(schema, value, plain):
                 if key in kept.defaults and plain[key] == kept.defaults[key]:
                     del plain[key]
             for key, stored in kept.unknown.items():
-                plain.setdefault(key, stored)
+                yield key, encode_plain(plain.setdefault(key, stored))
         for place, part in parts.items():
             if type(part) not in SCALARS and (type(plain) is list or place in plain):
                 yield from self._restore(schema, part, plain[place])
 
 
-class _Survey:
-    """Finds the differences between the dump of one value and its stored JSON, from which it removes unknown fields."""
+class Survey:
+    """The differences between the dump of one value and its stored JSON.
 
-    def __init__(self, schema: Schema, source: Source) -> None:
+    It changes `stored`. The callback `redump` parses JSON and dumps it. In an input, which a sender may have written for
+    another class, validators may convert scalars.
+    """
+
+    def __init__(
+        self,
+        schema: Schema,
+        path: Path,
+        value: Any,
+        plain: Any,
+        stored: Any,
+        redump: Callable[[Any], Any],
+        *,
+        is_input: bool,
+    ) -> None:
+        self.place = schema.format_path
         self._schema = schema
-        self._source = source
+        self._is_input = is_input
+        #: The objects with unknown fields.
         self.found: list[tuple[Any, _Kept]] = []
+        #: Where no write could give the stored JSON again.
+        self.losses = list(self._visit(value, plain, stored, path))
+        if unknown := [(*kept.path, key) for _, kept in self.found for key in kept.unknown]:
+            # The class may read a key that it does not write, such as a former name. A write would then store the
+            # field twice, and each version of the app would see only its own changes.
+            try:
+                self.losses += _changed_paths(plain, redump(stored), path)
+            except ValueError:
+                self.losses += unknown
 
-    def visit(self, value: Any, plain: Any, stored: Any, path: Path) -> Iterator[Path]:
+    def _visit(self, value: Any, plain: Any, stored: Any, path: Path) -> Iterator[Path]:
         """Yields the losses. The value is None where it is not known which part a dump belongs to."""
         value = unwrap(value)
         if _is_same_json(value, plain, stored):
             return
         if isinstance(value, SECRETS):  # a longer path might have secret keys
-            yield from [path for _ in self.visit(None, plain, stored, path)]
+            yield from [path for _ in self._visit(None, plain, stored, path)]
         elif type(plain) is dict and type(stored) is dict:
             yield from self._visit_object(value, plain, stored, path)
         elif type(plain) is list and type(stored) is list and len(stored) <= len(plain):
             parts = placed_parts(self._schema, value, plain)
             for index, element in _match_members(plain, stored) if isinstance(value, SETS) else enumerate(stored):
-                yield from self.visit(parts.get(index), plain[index], element, (*path, index))
-        else:
+                yield from self._visit(parts.get(index), plain[index], element, (*path, index))
+        elif not self._is_input or type(stored) in (dict, list) or named_parts(value):  # the last as for Json[Item]
             yield path
 
     def _visit_object(self, value: Any, plain: dict[str, Any], stored: dict[str, Any], path: Path) -> Iterator[Path]:
         parts = placed_parts(self._schema, value, plain)
-        kept = _Kept(self._source, path, type(value))
-        kept.unknown = {key: stored.pop(key) for key in list(stored) if key not in plain}
-        for key, loaded in plain.items():
-            part = parts.get(key)
-            if key not in stored:
-                kept.defaults[key] = loaded
-            elif type(stored[key]) in (dict, list) or (type(loaded) is str and named_parts(part)):  # as for Json[Item]
-                yield from self.visit(part, loaded, stored[key], (*path, key))
-            elif not _is_same_json(part, loaded, stored[key]):
-                kept.forms[key] = loaded, stored[key]
-        if not (kept.unknown or kept.forms):
+        unknown = {key: stored.pop(key) for key in list(stored) if key not in plain}
+        for key in stored:
+            yield from self._visit(parts.get(key), plain[key], stored[key], (*path, key))
+        if not unknown:
             return
         if (is_record(value) or isinstance(value, dict)) and (len(path) == 1 or _is_dump_of(parts, plain)):
-            self.found.append((value, kept))
+            self.found.append((value, _Kept(path, unknown, {key: plain[key] for key in plain.keys() - stored.keys()})))
         else:
-            yield from [(*path, key) for key in [*kept.unknown, *kept.forms]]
+            yield from [(*path, key) for key in unknown]
 
 
 def _is_same_json(value: Any, plain: Any, stored: Any) -> bool:
