@@ -1,7 +1,7 @@
 """An agent for the SDK of this release or of 0.3. It pays, and notes each key in the file PAYMENTS.
 
 The message says what happens after the payment while TROUBLE is set: the run goes on for ever, fails, or asks.
-A message with "approval" asks before the payment.
+A message with "approval" asks before the payment. GRAPH says how the graph is built.
 """
 
 import asyncio
@@ -9,12 +9,15 @@ import contextlib
 import inspect
 import os
 
-from langchain_core.messages import AIMessage
+from langchain_core.messages import AIMessage, HumanMessage
+from langgraph.channels import EphemeralValue
+from langgraph.func import entrypoint
 from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.pregel import NodeBuilder, Pregel
 from langgraph.types import interrupt
 
 import baton
-from baton.langgraph import Agent, Status, idempotency_key
+from baton.langgraph import Agent, BatonSaver, Status, idempotency_key
 
 
 async def pay(state):
@@ -36,8 +39,25 @@ async def pay(state):
     return {"messages": [AIMessage("paid")]}
 
 
+async def pay_input(input):
+    await pay({"messages": [HumanMessage(input["messages"][-1])]})
+
+
+GRAPHS = {
+    "state": StateGraph(MessagesState).add_node(pay).add_edge(START, "pay").compile(),
+    "entrypoint": entrypoint()(pay_input),
+    "pregel": Pregel(
+        nodes={"pay": NodeBuilder().subscribe_only("in").do(pay_input).write_to("out")},
+        channels={"in": EphemeralValue(dict), "out": EphemeralValue(object)},
+        input_channels="in",
+        output_channels=["out"],
+    ),
+}
+if os.environ["GRAPH"] == "entrypoint" and os.environ["TROUBLE"]:
+    BatonSaver.aput = lambda *_: asyncio.Future()  # the app dies before its first checkpoint is committed
+
 agent = baton.SessionType("former")
-assistant = Agent(agent, StateGraph(MessagesState).add_node(pay).add_edge(START, "pay").compile(), history=1)
+assistant = Agent(agent, GRAPHS[os.environ["GRAPH"]], history=1)
 
 
 @agent.call

@@ -50,8 +50,8 @@ def keys(payments):
 @pytest.fixture
 def app(cluster, payments):
     @contextmanager
-    def app(sdk=None, trouble=""):
-        env = {"PAYMENTS": payments, "TROUBLE": trouble, **({"PYTHONPATH": sdk} if sdk else {})}
+    def app(sdk=None, trouble="", graph="state"):
+        env = {"PAYMENTS": payments, "TROUBLE": trouble, "GRAPH": graph, **({"PYTHONPATH": sdk} if sdk else {})}
         with cluster.running([sys.executable, Path(__file__).with_name("former_agent.py")], env) as process:
             try:
                 yield
@@ -141,3 +141,25 @@ def test_former_release_cannot_continue_a_turn_that_has_had_a_key(cluster, forme
                 assert wait_for_end(session) is None
                 assert session.query("texts") == [order, "paid", "next", "paid"]
                 session.close()
+
+
+@pytest.mark.parametrize("graph", ["entrypoint", "pregel"])
+def test_former_release_cannot_repeat_an_effect_of_any_graph(cluster, former_sdk, app, keys, graph):
+    """The entrypoint's app dies at its effect, before the turn has a checkpoint."""
+    with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
+        session = client.session(f"former:{graph}")
+        with app(trouble="1", graph=graph):
+            session.open()
+            session.call("say", "running")
+            wait_for(lambda: keys("running"))
+
+        with app(former_sdk, graph=graph):
+            assert wait_for_end(session) == "handler_error"
+            session.call("go_on")
+            assert (wait_for_end(session), len(keys("running"))) == ("handler_error", 1)
+
+        with app(graph=graph):
+            session.call("go_on")
+            assert wait_for_end(session) is None
+            assert keys("running") == keys("running")[:1] * 2
+            session.close()

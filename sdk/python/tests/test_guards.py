@@ -6,6 +6,7 @@ import datetime
 import enum
 import itertools
 import operator
+import random
 from decimal import Decimal
 from typing import Annotated, Any, Generic, TypeVar
 from uuid import UUID
@@ -15,7 +16,7 @@ import pytest
 from graphs.crashes import crash_at
 from graphs.scripts import Model
 from langchain.agents import create_agent
-from langchain.agents.middleware import ModelCallLimitMiddleware
+from langchain.agents.middleware import HumanInTheLoopMiddleware, ModelCallLimitMiddleware
 from langchain_core.documents import Document
 from langchain_core.messages import AIMessage, AIMessageChunk, ChatMessage, HumanMessage, RemoveMessage, ToolMessage
 from langchain_core.tools import tool
@@ -25,7 +26,7 @@ from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command, Interrupt, Overwrite, Send, interrupt
-from pydantic import BaseModel, Field, SecretStr, computed_field, create_model, field_validator
+from pydantic import AfterValidator, BaseModel, Field, SecretStr, computed_field, create_model, field_validator
 from test_turns import App, one_node, with_tool
 
 import baton
@@ -295,6 +296,8 @@ async def test_each_way_into_a_thread_is_checked():
         (Order(), "Order", None),
         (Order(lines=[Line(sku="tea")]), "Order", create_model("Order", lines=(list[Line], ...), due=(int, ...))),
         (Order(note="paid"), "Order", create_model("Order", lines=(list[Line], []))),
+        (Order(note="paid"), "Order", create_model("Order", lines=(list, []), note=(Any, Field(None, alias="n")))),
+        (Line(sku="tea"), "Line", create_model("Line", sku=(Annotated[str, AfterValidator(str.upper)], ...))),
         (Order(lines=[Line(sku="tea")]), "Order", create_model("Order", lines=(list[Account], []), note=(Any, None))),
     ],
 )
@@ -499,3 +502,59 @@ async def test_only_the_checkpoint_of_an_unfinished_turn_is_held(route):
     await app.say("edited")
     await app.edit({"messages": ["more"]})
     assert (await app.run(), held()) == (None, [])
+
+
+def calling(*names):
+    """Returns a model that calls tools after the message "go"."""
+
+    def reply(messages):
+        calls = [{"name": name, "args": {}, "id": f"call_{index}"} for index, name in enumerate(names)]
+        return AIMessage("", tool_calls=calls if messages[-1].text == "go" else [])
+
+    return Model(reply=reply)
+
+
+async def test_rejected_tool_does_not_run_after_a_deploy_has_removed_its_approval():
+    paid = []
+    refund = tool("refund", description="-")(lambda: paid.append(1))
+
+    def make(name):
+        return create_agent(calling("refund"), [refund], middleware=[HumanInTheLoopMiddleware({name: True})])
+
+    app = App(make("refund"))
+    await app.say("go")
+    app.deploy(make("other"))
+    [question] = (await app.status())["questions"]
+    await app.answer(question["id"], {"decisions": [{"type": "reject"}]})
+    assert await app.run() == "graph_changed"
+    await app.retry()
+    assert await app.run() == "graph_changed"
+    app.deploy(make("refund"))
+    await app.retry()
+    assert (await app.run(), paid) == (None, [])
+
+
+async def test_new_input_keeps_no_result_of_a_tool_without_its_update():
+    def add():
+        return Command(update={"cart": ["tea"], "messages": [ToolMessage("added", tool_call_id="call_0")]})
+
+    functions = {"add": add, "look": lambda: "seen", "ask": lambda: interrupt("ok?")}
+    tools = [tool(name, description="-")(function) for name, function in functions.items()]
+    app = App(create_agent(calling(*functions), tools, state_schema=Cart))
+    await app.say("go")
+    assert await app.say("never mind") is None
+    texts = await app.texts()
+    assert "seen" in texts and "added" not in texts
+
+
+async def test_calls_of_tools_share_the_messages_that_they_get():
+    look = tool("look", description="-")(lambda: "seen")
+    app = App(create_agent(calling(*["look"] * 8), [look]), max_bytes=800_000)
+    chance = random.Random(1)
+    history = [HumanMessage(chance.randbytes(2000).hex(), id=str(index)) for index in range(50)]
+    await app.start({"messages": history})
+    assert [await app.run(), await app.say("go")] == [None, None]
+    before = app.stored_bytes()
+    assert await app.say("go") is None
+    assert app.stored_bytes() - before < 200_000  # its Sends have 3,200,000 bytes
+    assert (await app.texts()).count("seen") == 16

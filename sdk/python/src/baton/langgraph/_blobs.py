@@ -7,12 +7,17 @@ fork begins a chain of its own.
 
 LangGraph also saves one image or document many times: as a node's result, in the list, and in the input of each tool.
 So the long strings of a very large value are cut out, and stored once for the thread under their hashes.
+
+The prebuilt agents pass all messages to each call of a tool, in a Send. So runs of messages are cut out of Sends in the
+same way. Their content decides where runs end, so each copy of a conversation has the same runs, also after it has grown.
 """
 
 import base64
 import hashlib
+import itertools
 import re
 import secrets
+import zlib
 from collections.abc import Iterator
 from contextlib import aclosing
 from typing import Any, NamedTuple
@@ -38,6 +43,16 @@ _CUT_BYTES_MIN = 1 << 20
 _CUT = "cut:"
 # The header of a string or of bytes from 64 KiB to 256 MiB in MessagePack. A false match does no harm.
 _LONG_STRING = re.compile(rb"[\xc6\xdb](?=[\x00-\x0f]...)(?!\x00\x00)", re.DOTALL)
+# Is near the beginning of each serialized message.
+_MESSAGE = re.compile(rb"langchain_core\.messages\.")
+# A run of messages has about this size, or more in a value that would otherwise have more than about _RUNS_MAX runs.
+_RUN_BYTES = 8 << 10
+_RUNS_MAX = 1024
+# The reference to a run has about 50 bytes.
+_RUN_BYTES_MIN = 256
+
+#: The start and the end of a part of some bytes.
+_Span = tuple[int, int]
 
 
 class Version(NamedTuple):
@@ -134,11 +149,16 @@ class Writer:
         self._thread = thread
         self._bytes = 0
 
-    async def add(self, serialized: tuple[str, bytes], earlier: Version | None = None) -> Version:
+    async def add(
+        self, serialized: tuple[str, bytes], earlier: Version | None = None, *, has_sends: bool = False
+    ) -> Version:
         type, data = serialized
         blob = Blob(type=type, head="")
-        if len(data) >= _CUT_BYTES_MIN:
-            data = self._cut_strings(blob, data)
+        spans = list(_find_strings(data)) if len(data) >= _CUT_BYTES_MIN else []
+        if has_sends and len(data) >= _RUN_BYTES:
+            spans = sorted([*spans, *_find_runs(data, spans)])
+        if spans:
+            data = self._cut_strings(blob, data, spans)
         if len(data) <= _INLINE_BYTES_MAX and self._bytes < _BATCH_BYTES_MAX:
             self._bytes += 2 * len(data)
             blob.head = _base64(data)
@@ -171,11 +191,11 @@ class Writer:
             ).items
         )
 
-    def _cut_strings(self, blob: Blob, data: bytes) -> bytes:
-        """Stores the long strings of a value, notes them in its blob, and returns the rest."""
+    def _cut_strings(self, blob: Blob, data: bytes, spans: list[_Span]) -> bytes:
+        """Stores some parts of a value as strings, notes them in its blob, and returns the rest."""
         rest = bytearray()
         position = 0
-        for start, end in _find_strings(data):
+        for start, end in spans:
             rest += data[position:start]
             position = end
             string = data[start:end]
@@ -186,8 +206,7 @@ class Writer:
                 self.strings.add(prefix)
                 for index, key in enumerate(_string_keys(prefix, len(string))):
                     self._add_piece(key, string[index * _PIECE_BYTES : (index + 1) * _PIECE_BYTES])
-        if blob.strings:
-            blob.type = _CUT + blob.type
+        blob.type = _CUT + blob.type
         return bytes(rest) + data[position:]
 
     def _add_piece(self, key: str, piece: bytes) -> None:
@@ -200,7 +219,7 @@ class Writer:
         self._bytes += len(text)
 
 
-def _find_strings(data: bytes) -> Iterator[tuple[int, int]]:
+def _find_strings(data: bytes) -> Iterator[_Span]:
     position = 0
     while header := _LONG_STRING.search(data, position):
         start = header.end() + 4
@@ -208,6 +227,20 @@ def _find_strings(data: bytes) -> Iterator[tuple[int, int]]:
         if end <= len(data):
             yield start, end
         position = end if end <= len(data) else header.end()
+
+
+def _find_runs(data: bytes, strings: list[_Span]) -> Iterator[_Span]:
+    """Yields runs of messages between the long strings of a value. Short runs stay in the value."""
+    size = max(_RUN_BYTES, 1 << (len(data) // _RUNS_MAX).bit_length())
+    edges = [0, *itertools.chain(*strings), len(data)]
+    for gap_start, gap_end in zip(edges[::2], edges[1::2]):
+        starts = [match.start() for match in _MESSAGE.finditer(data, gap_start, gap_end)]
+        cuts = starts[:1]
+        for start, end in itertools.pairwise(starts):
+            # A message is a run of its own with a chance that grows with its length.
+            if zlib.crc32(data[start:end]) % size < end - start:
+                cuts += [start, end]
+        yield from [(start, end) for start, end in itertools.pairwise(cuts) if end - start > _RUN_BYTES_MIN]
 
 
 def _string_keys(prefix: str, length: int) -> list[str]:

@@ -18,7 +18,7 @@ from langgraph.checkpoint.base import (
 )
 from langgraph.checkpoint.base.id import uuid6
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.checkpoint.serde.types import ERROR, INTERRUPT, RESUME
+from langgraph.checkpoint.serde.types import ERROR, INTERRUPT, RESUME, TASKS
 from langgraph.constants import START
 
 from baton import AppError, PermanentError, Reader, Task, Tx
@@ -145,7 +145,7 @@ class Checkpoints(BaseCheckpointSaver[str]):
         async with commits.writing(thread) as writer:
             for channel, serialized in changed.items():
                 version = commits.values[thread, ns, channel] = await writer.add(
-                    serialized, commits.values.get((thread, ns, channel))
+                    serialized, commits.values.get((thread, ns, channel)), has_sends=channel == TASKS
                 )
                 writer.batch.entries[store.value_key(thread, ns, channel, new_versions[channel])] = store.to_entry(
                     version.blob
@@ -205,7 +205,7 @@ class Checkpoints(BaseCheckpointSaver[str]):
         counters = {}
         if progress and (watcher := self._watchers.get(thread)):
             if RESULT in slots:
-                watcher.check_result(task_id)
+                watcher.check_result(task_id, took_answers=TAKEN in slots)
             # LangGraph has taken the updates of untracked channels out of the writes.
             tracked = {channel for channel, _ in writes}
             counters = {key: value for key, value in watcher.counters.pop(task_id, {}).items() if key not in tracked}
@@ -220,7 +220,7 @@ class Checkpoints(BaseCheckpointSaver[str]):
         askers = {interrupt: self._askers.setdefault(interrupt, (ns, id or "", task_id)) for interrupt in interrupts}
         async with self._commits.writing(thread) as writer:
             for slot, data in serialized.items():
-                version = await writer.add(data)
+                version = await writer.add(data, has_sends=any(channel == TASKS for channel, _ in slots[slot]))
                 values, pending = self._contents.setdefault((thread, ns), ([], []))
                 pending.append(version)
                 self._check_size(thread, ns, values + pending, _WRITE_SLACK_BYTES)

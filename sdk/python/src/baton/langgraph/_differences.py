@@ -4,7 +4,6 @@ The operator == is not enough: it rejects NaN and objects that do not define it,
 fields. So values are compared part by part.
 """
 
-import copy
 import re
 from collections import deque
 from collections.abc import Mapping, Set
@@ -12,9 +11,8 @@ from datetime import datetime
 from typing import Any
 
 from langgraph.types import Send
-from pydantic import BaseModel
 
-from .._comparison import is_equal
+from .._comparison import are_same_beside_fields, is_equal
 from .._parts import is_model, is_record, named_parts
 
 _SCALARS = frozenset([type(None), bool, int, float, str, bytes])
@@ -56,7 +54,7 @@ class _Comparison:
             if (fields := _list_fields(value)) is not None:
                 if found := self._compare_fields(fields, _list_fields(back) or {}, place):
                     return found
-                if is_model(value) and not _have_same_private_attributes(value, back):
+                if is_model(value) and not are_same_beside_fields(value, back):
                     return f"{place} with another private attribute"
                 return None
         if _are_same_leaves(value, back):
@@ -122,16 +120,6 @@ def _list_fields(value: Any) -> Mapping[str, Any] | None:
     if isinstance(value, deque):
         return {"maxlen": value.maxlen, "items": list(value)}
     return None
-
-
-def _have_same_private_attributes(value: BaseModel, back: BaseModel) -> bool:
-    """The == of BaseModel compares private attributes. It gets copies without fields, so that nothing else counts."""
-    copies = [copy.copy(value), copy.copy(back)]
-    for model in copies:
-        vars(model).update(dict.fromkeys(vars(model)))
-        if model.model_extra:
-            model.model_extra.clear()
-    return BaseModel.__eq__(*copies) is True
 
 
 def _is_same_scalar(value: Any, back: Any) -> bool:

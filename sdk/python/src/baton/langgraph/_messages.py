@@ -11,6 +11,8 @@ from langgraph.types import StateSnapshot
 
 from baton import AppError
 
+from .._parts import descendants
+
 Graph = Pregel[Any, Any, Any, Any]
 
 # An output has at most 1008 KiB, and a character up to 6 bytes in JSON.
@@ -111,8 +113,15 @@ async def close_tool_calls(graph: Graph, config: RunnableConfig, input: Any) -> 
         return input
     saved = _list_messages(await graph.aget_state(state.config))
     ids = {message.id for message in saved}
+    # A result must not tell of an update to another key of the state, which is dropped.
+    whole = [
+        task.result for task in state.tasks if isinstance(task.result, dict) and task.result.keys() == {"messages"}
+    ]
+    calls = {part.tool_call_id for _, part in descendants(whole) if isinstance(part, ToolMessage)}
     results = [
-        message for message in _list_messages(state) if message.id not in ids and isinstance(message, ToolMessage)
+        message
+        for message in _list_messages(state)
+        if message.id not in ids and isinstance(message, ToolMessage) and message.tool_call_id in calls
     ]
     closing = []
     for id, name in _find_open_calls(saved):

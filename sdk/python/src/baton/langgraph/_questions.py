@@ -51,8 +51,10 @@ class Questions:
         self.were_asked = False
         #: The namespace of each task that has asked a question or passed one on, and has not ended.
         self.askers: dict[str, str] = {}
+        #: The tasks that have an answer to their last question, and have not ended.
+        self.answered: set[str] = set()
         #: The last answer of each node that has not ended, by the id of its interrupt.
-        self._answered: dict[str, Any] = {}
+        self._last_answers: dict[str, Any] = {}
         self._loader = loader
         self._serde = serde
         self._record = record
@@ -81,12 +83,12 @@ class Questions:
                 for one in self.open
             ]
             pairs = [(one, resume[id]) for one, id in ids if id in resume]
-            is_repeated = any(self._answered.get(id, _NONE) == answer for id, answer in resume.items())
+            is_repeated = any(self._last_answers.get(id, _NONE) == answer for id, answer in resume.items())
         elif len(self.open) > 1:
             raise AppError("several_questions", "several questions are open: answer them by their ids", permanent=True)
         else:
             pairs = [(one, resume) for one in self.open]
-            is_repeated = resume in self._answered.values()
+            is_repeated = resume in self._last_answers.values()
         if not pairs and not is_repeated:
             raise AppError(
                 "no_question",
@@ -112,7 +114,8 @@ class Questions:
         answers = max(taken, await self._decode(slots.get(GIVEN)), key=len)
         asked = slots[ASKED]
         if len(answers) > (asked.taken or 0):
-            self._answered[id] = answers[-1]
+            self._last_answers[id] = answers[-1]
+            self.answered.add(task)
             return None
         prefix = f"{store.writes_prefix(self._record.thread, ns, checkpoint)}{task}/"
         questions = [

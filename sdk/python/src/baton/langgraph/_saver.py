@@ -169,12 +169,14 @@ class BatonSaver(Checkpoints):
         key = run_key(thread, self._source.idempotency_key, next(self._numbers))
         await self._commits.observe(thread)
         self._watchers.pop(thread, None)
-        if saved := await store.entries.get(self._source, key):
+        saved = await store.entries.get(self._source, key) or {}
+        is_repeated = bool(saved) and _holds.RUN_FIELD not in saved
+        if is_repeated:
             run = Run(**saved)
         else:
             latest = None if id else await store.find_latest(self._source, thread, "")
             run = Run(latest.id if latest else id or "")
-        progress = self._runs[thread] = Progress(key, run, is_repeated=bool(saved))
+        progress = self._runs[thread] = Progress(key, run, is_repeated=is_repeated)
         if run.advanced:
             config["configurable"].pop("checkpoint_id", None)
         return progress, config
@@ -193,10 +195,14 @@ class BatonSaver(Checkpoints):
         watcher = self._watchers[thread] = Watcher(
             turn and f"{self._source.session} {turn}",
             questions.askers if questions else {},
+            questions.answered if questions else set(),
             graph if continues else None,
         )
         if turn and continues:
             watcher.may_have_keys = await self._hold(turn, input, config)
+        if turn and not progress.is_repeated and not (continues and progress.run.base):
+            async with self._commits.writing(thread, claims=False) as writer:
+                writer.batch.entries[progress.key] = {**dataclasses.asdict(progress.run), _holds.RUN_FIELD: True}
         id = await self._make_thread_id(thread)
         return input, {**config, "configurable": {**config["configurable"], "thread_id": id}}, watcher
 

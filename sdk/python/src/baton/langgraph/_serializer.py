@@ -4,6 +4,7 @@ That serializer raises no error for what it cannot build again: it returns None,
 values. The graph would go on with that, and its next checkpoint would replace the stored object.
 """
 
+from enum import Enum
 from typing import Any
 
 import ormsgpack
@@ -14,7 +15,7 @@ from pydantic import BaseModel
 
 from baton import AppError
 
-from .._parts import is_record, named_parts
+from .._parts import is_record, named_parts, unwrap
 from ._differences import find_difference
 
 # LangChain's own messages keep any stored field. They are most of a long thread, so a read does not build them twice.
@@ -22,7 +23,7 @@ _MESSAGES = "langchain_core.messages."
 
 
 class CheckedSerializer(SerializerProtocol):
-    """Wraps a serializer. It raises an AppError for a value that would come back changed, or that loading would cut."""
+    """Wraps a serializer. It raises an AppError for a value that would come back changed, or that loading would change."""
 
     def __init__(self, serde: SerializerProtocol) -> None:
         self._serde = serde
@@ -41,7 +42,8 @@ class CheckedSerializer(SerializerProtocol):
             raise AppError(
                 "unreadable_value",
                 f"the thread has {loss}, which this app cannot load: keep that class under that name, allow it in"
-                ' the serializer, and let it keep all stored fields, as a model does with extra="allow";'
+                ' the serializer, let it keep all stored fields, as a model does with extra="allow", and let its'
+                " validators and aliases leave stored values as they are;"
                 " or deploy the app that has stored it, or delete the thread",
                 permanent=True,
             )
@@ -59,7 +61,7 @@ def _refuse_write(problem: str) -> AppError:
 
 
 def _find_loss(serde: SerializerProtocol, format: str, data: bytes) -> str | None:
-    """Returns a stored object that the serializer does not build, or a stored field that it drops, if there is one.
+    """Returns a stored object that the serializer does not build, or a field that it drops or changes, if any.
 
     In MessagePack each object is an extension: a list of the module and the name of its class, and of its content.
     """
@@ -68,45 +70,49 @@ def _find_loss(serde: SerializerProtocol, format: str, data: bytes) -> str | Non
         return _find_loss(serde.serde, format, serde.cipher.decrypt(cipher, data) if cipher else data)
     if format != "msgpack" or not isinstance(serde, JsonPlusSerializer):
         return None
-    losses = []
+    losses: list[str] = []
+
+    def build(code: int, content: bytes) -> Any:
+        return serde.loads_typed((format, ormsgpack.packb(ormsgpack.Ext(code, content))))
+
+    def read_fields(code: int, content: bytes) -> Any:
+        return ormsgpack.unpackb(content, ext_hook=build, option=ormsgpack.OPT_NON_STR_KEYS)[2]
 
     def check_extension(code: int, content: bytes) -> None:
         stored = ormsgpack.unpackb(content, ext_hook=check_extension, option=ormsgpack.OPT_NON_STR_KEYS)
         name = ".".join(part for part in stored[:2] if isinstance(part, str)) if isinstance(stored, list) else ""
-        if name.startswith(_MESSAGES):
+        if losses or name.startswith(_MESSAGES):
             return
-        built = serde.loads_typed((format, ormsgpack.packb(ormsgpack.Ext(code, content))))
+        built = build(code, content)
         if built is None or type(built) is dict or _has_raw_field(built):
             losses.append(f"an object of the class {name}")
-        elif is_record(built) and isinstance(stored[2], dict):
+        elif is_record(built) or isinstance(built, Enum):
             new_format, written = serde.dumps_typed(built)
-            if new_format == format and (path := _find_dropped(stored[2], _read_fields(written), built)):
-                losses.append(f"the field {name}{path}")
+            if new_format != format or written.endswith(content):
+                return
+            fields = ormsgpack.unpackb(written, ext_hook=read_fields, option=ormsgpack.OPT_NON_STR_KEYS)
+            if (path := _find_change(read_fields(code, content), fields, built)) is not None:
+                losses.append(f"the value {name}{path}")
 
     ormsgpack.unpackb(data, ext_hook=check_extension, option=ormsgpack.OPT_NON_STR_KEYS)
     return losses[0] if losses else None
 
 
-def _read_fields(data: bytes) -> Any:
-    """Returns the fields of a serialized object. An ellipsis stands for each object within it."""
+def _find_change(stored: Any, written: Any, built: Any) -> str | None:
+    """Returns the path of a stored part that is missing or different when the object built of it is written again.
 
-    def read(code: int, content: bytes) -> Any:
-        return ormsgpack.unpackb(content, ext_hook=lambda *_: ..., option=ormsgpack.OPT_NON_STR_KEYS)[2]
-
-    return ormsgpack.unpackb(data, ext_hook=read, option=ormsgpack.OPT_NON_STR_KEYS)
-
-
-def _find_dropped(stored: Any, written: Any, built: Any) -> str | None:
-    """Returns the path of a stored part that is missing when the object that was built of it is written again.
-
-    Values may differ, as those of computed fields do. A path has the position of a dict's key, which may be secret.
+    The object may have gained fields, and its computed fields may differ. A path has the position of a dict's key,
+    which may be secret.
     """
-    if not isinstance(stored, (dict, list)) or written is ...:  # a list may have become a set
-        return None
+    built = unwrap(built)
+    is_list = type(stored) is list and type(written) is list and len(stored) == len(written)
+    if not (is_list or (type(stored) is dict and type(written) is dict)):
+        return "" if find_difference(stored, written) else None
     kept = named_parts(written)
     parts = named_parts(built)
+    computed = type(built).model_computed_fields if isinstance(built, BaseModel) else ()
     for index, (key, part) in enumerate(named_parts(stored).items()):
-        rest = _find_dropped(part, kept[key], parts.get(key)) if key in kept else ""
+        rest = None if key in computed else _find_change(part, kept[key], parts.get(key)) if key in kept else ""
         if rest is not None:
             return (f".{key}" if is_record(built) else f"[{index}]") + rest
     return None
