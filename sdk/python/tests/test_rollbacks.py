@@ -1,4 +1,4 @@
-"""On each way that an object can take through an older app, the fields of a newer one stay, or the work fails visibly."""
+"""On each way through an older app, the fields of a newer one stay, or the work fails visibly."""
 
 from typing import Any, Literal
 

@@ -105,7 +105,7 @@ class Ledger:
                 raise InvalidValueError(f"{place}: {LOSS}")
 
     def check_sent(self, value: Any, subject: str) -> None:
-        """Raises ValueError if an input or a result has an object with unknown fields, which would arrive without them."""
+        """Raises ValueError if an input or a result has an object with unknown fields. They would not arrive."""
         if self and any(self._find(part) for _, part in descendants(value)):
             raise InvalidValueError(f"{subject}: {LOSS}")
 
@@ -132,8 +132,8 @@ class Ledger:
 class Survey:
     """The differences between the dump of one value and its stored JSON.
 
-    It changes `stored`. The callback `redump` parses JSON and dumps it. In an input, which a sender may have written for
-    another class, validators may convert scalars.
+    It changes `stored`. The callback `redump` parses JSON and dumps it. In an input, which a sender may have written
+    for another class, validators may convert scalars.
     """
 
     def __init__(

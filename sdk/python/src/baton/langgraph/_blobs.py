@@ -9,7 +9,7 @@ LangGraph also saves one image or document many times: as a node's result, in th
 So the long strings of a very large value are cut out, and stored once for the thread under their hashes.
 
 The prebuilt agents pass all messages to each call of a tool, in a Send. So runs of messages are cut out of Sends in the
-same way. Their content decides where runs end, so each copy of a conversation has the same runs, also after it has grown.
+same way. Their content decides where runs end, so each copy of a conversation has the same runs, even as it grows.
 """
 
 import base64

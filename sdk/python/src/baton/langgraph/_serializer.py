@@ -23,7 +23,7 @@ _MESSAGES = "langchain_core.messages."
 
 
 class CheckedSerializer(SerializerProtocol):
-    """Wraps a serializer. It raises an AppError for a value that would come back changed, or that loading would change."""
+    """Wraps a serializer. It raises an AppError for a value that writing or loading would change."""
 
     def __init__(self, serde: SerializerProtocol) -> None:
         self._serde = serde
