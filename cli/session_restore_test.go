@@ -156,4 +156,6 @@ func backUpThreeCells(t *testing.T) {
 	first.await(t, "session export copy --from backups --backup-key-file key")
 	first.await(t, "status", "encrypted backups", "no write is waiting")
 	first.expect(t, exitOK, "snapshot verify backups --backup-key-file key --live", "cell b: verified")
+	first.expect(t, exitOK, "snapshot rehearse backups --backup-key-file key", "cell c: restored", "read 9 sessions")
+	first.expect(t, exitOK, "snapshot rehearse all.snap --backup-key-file key", "cell c: restored", "read 8 sessions")
 }

@@ -38,7 +38,8 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		RunE: requireSubcommand,
 	}
 	cmd.AddCommand(newSnapshotPolicyCmd(con), withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotVerifyCmd(con),
-		newSnapshotBaseCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
+		newSnapshotBaseCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotRehearseCmd(con),
+		newSnapshotKeygenCmd(con))
 	return cmd
 }
 
@@ -214,7 +215,7 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		&c.NoBackups,
 		"no-backups",
 		false,
-		"remove the target from the new cluster's backup policy; use it for a copy, such as a rehearsal",
+		"remove the target from the new cluster's backup policy; use it for a copy that you keep",
 	)
 	f.BoolVar(
 		&c.CountTime,

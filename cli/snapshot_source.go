@@ -97,7 +97,7 @@ func (s *sourceFlags) openContent(ctx context.Context, con *console, source stri
 	if source == standardStream {
 		return io.NopCloser(con.Stdin), 0, nil
 	}
-	if info, err := os.Stat(source); err == nil && !info.Mode().IsRegular() && !info.IsDir() {
+	if isStream(source) {
 		pipe, err := os.Open(source) // its writer may be silent for any time
 		if err != nil {
 			return nil, 0, localError{err}
@@ -117,6 +117,12 @@ func (s *sourceFlags) openContent(ctx context.Context, con *console, source stri
 		return nil, 0, localError{fmt.Errorf("cannot read %s in %v: %w", name, target, err)}
 	}
 	return r, size, nil
+}
+
+// isStream reports whether source is standard input, a pipe or a device, which can be read only once.
+func isStream(source string) bool {
+	info, err := os.Stat(source)
+	return source == standardStream || err == nil && !info.Mode().IsRegular() && !info.IsDir()
 }
 
 // openTarget returns the target for a directory or an s3:// URL.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/internal/rehearsal"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -88,6 +89,12 @@ func TestSessionRestoreUnderLoad(t *testing.T) {
 	awaitShipped(t, c)
 	createLargeSession(ctx, t, c, "large")
 	created, want := time.Now(), hashExport(t, "large")
+	awaitShipped(t, c)
+	var rehearsed rehearsal.Counts
+	rig.Must(t, runBaton(&rehearsed, "snapshot", "rehearse", location, "--backup-endpoint", store.endpoint))
+	if rehearsed.Sessions != 1 || rehearsed.Items != sessionMB*itemsInPage || rehearsed.Bytes != rehearsed.Items*itemBytes {
+		t.Errorf("a rehearsal has read %+v", rehearsed)
+	}
 	rig.Must(t, runBaton(nil, "session", "close", "large"))
 
 	l := startLoad(t, c)
