@@ -28,6 +28,8 @@ import (
 type Config struct {
 	Addrs []string // management addresses; any node will do, and a name may resolve to several
 	PKI   string   // directory with ca.crt, admin.crt and admin.key
+	// BeforeChange, if set, is called before each request whose Access is Changes, with that request's context.
+	BeforeChange func(context.Context)
 	// Network and Clock replace the operating system's network and clock, for tests.
 	Network baton.Network
 	Clock   baton.Clock
@@ -144,6 +146,9 @@ func call[Req, Resp any](ctx context.Context, a *Client, m Method[Req, Resp], re
 	body, err := json.Marshal(req)
 	if err != nil {
 		return resp, err
+	}
+	if m.Access == Changes && a.cfg.BeforeChange != nil {
+		a.cfg.BeforeChange(ctx)
 	}
 	var out bytes.Buffer
 	err = a.tryNodes(ctx, func(addr string) (repeatable bool, err error) {

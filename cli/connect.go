@@ -43,7 +43,7 @@ func (r *clusterFlags) addFlags(cmd *cobra.Command) {
 		&r.pki,
 		"pki",
 		defaultPKI,
-		"directory with the cluster's certificates; if the default does not exist, --pki and --addr are taken\nfrom this machine's node",
+		"directory with the cluster's certificates; if the default does not exist, --pki and --addr are taken\nfrom this machine's node, unless the machine has several clusters",
 	)
 	f.DurationVar(&r.timeout, "timeout", defaultTimeout, "timeout of a request")
 }
@@ -82,10 +82,12 @@ func isCellSelector(f *pflag.Flag) bool {
 
 // dialAdmin returns a client of the admin API.
 func (r *clusterFlags) dialAdmin(ctx context.Context) (*admin.Client, error) {
-	if err := checkAddrs("--addr", r.addrs); err != nil {
+	choice := clusterChoiceOf(ctx)
+	if err := cmp.Or(checkAddrs("--addr", r.addrs), choice.refusal); err != nil {
 		return nil, err
 	}
-	a, err := admin.Dial(ctx, admin.Config{Addrs: r.addrs, PKI: r.pki})
+	nameCluster := func(ctx context.Context) { choice.name(ctx, r.addrs, r.pki) }
+	a, err := admin.Dial(ctx, admin.Config{Addrs: r.addrs, PKI: r.pki, BeforeChange: nameCluster})
 	if err != nil {
 		return nil, localError{toUsageError(err, "baton")} // Dial only reads the certificates; it connects later
 	}
@@ -184,6 +186,10 @@ func (u *clientFlags) addSecretFlag(cmd *cobra.Command) {
 
 // dial connects a client to the cluster. If node is not empty, it connects only to that node.
 func (u *clientFlags) dial(ctx context.Context, node string) (*baton.Client, error) {
+	choice := clusterChoiceOf(ctx)
+	if choice.refusal != nil {
+		return nil, choice.refusal
+	}
 	addrs := u.userAddrs
 	if len(addrs) == 0 || node != "" {
 		var st admin.Status
@@ -204,6 +210,7 @@ func (u *clientFlags) dial(ctx context.Context, node string) (*baton.Client, err
 	if err := checkAddrs("--user-addr", addrs); err != nil {
 		return nil, err
 	}
+	choice.name(ctx, u.addrs, u.pki)
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
 	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: u.pki, Credentials: u.createOpenToken})

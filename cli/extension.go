@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -48,8 +49,12 @@ func (extensionConsole) AddClientFlags(cmd *cobra.Command) func() (cliext.Cluste
 			PKI:       u.pki,
 			Timeout:   u.timeout,
 			Identity:  u.identity,
-		}, u.checkAddrs()
+		}, cmp.Or(u.checkAddrs(), clusterChoiceOf(cmd.Context()).refusal)
 	}
+}
+
+func (extensionConsole) NameCluster(ctx context.Context, c cliext.Cluster) {
+	clusterChoiceOf(ctx).name(ctx, c.MgmtAddrs, c.PKI)
 }
 
 func (extensionConsole) CheckAddr(flag, addr string) error { return checkAddrs(flag, []string{addr}) }

@@ -3,25 +3,20 @@ package cli
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/spf13/pflag"
-
 	"github.com/baton-cluster/baton/server"
 )
 
-const (
-	// systemDataDir is the data directory of the systemd unit, and the default for root.
-	systemDataDir = "/var/lib/baton"
-	// localNodeFile is the file in a data directory that holds a localNode.
-	localNodeFile = "local.json"
-)
+// localNodeFile is the file in a data directory that holds a localNode.
+const localNodeFile = "local.json"
+
+// systemDataDir is the data directory of the systemd unit, and the default for root. Only tests change it.
+var systemDataDir = "/var/lib/baton"
 
 // localNode tells the commands on a node's machine how to reach that node's cluster. "start"
 // writes it.
@@ -30,6 +25,8 @@ type localNode struct {
 	Data  string   `json:"data"`  // absolute path
 	PKI   string   `json:"pki"`   // absolute path
 	Addrs []string `json:"addrs"` // management addresses, the node's first
+	// IsDev is set for a node of "dev".
+	IsDev bool `json:"dev,omitempty"`
 }
 
 func readLocalNode(dir string) (n localNode, err error) {
@@ -102,59 +99,50 @@ func defaultName(data string) string {
 	return name
 }
 
-// recordLocalNode writes the localNode of a node that has started to its data directory. If the
-// node keeps its certificates there, it also leaves a copy in the default data directory, where
-// commands look, unless another node lives there.
+// recordLocalNode tells the commands on this machine about a node that has started.
 func recordLocalNode(con *console, s startFlags, node *server.Node, log *slog.Logger) {
 	data, dataErr := filepath.Abs(s.data)
 	pki, pkiErr := filepath.Abs(s.pki)
-	n := localNode{Name: s.name, Data: data, PKI: pki, Addrs: append([]string{node.MgmtAddr()}, s.join...)}
-	if err := cmp.Or(dataErr, pkiErr, n.write(s.data)); err != nil {
-		log.Warn("commands on this machine need --addr and --pki", "err", err)
-		return
+	n := localNode{Name: s.name, Data: data, PKI: pki, Addrs: append([]string{node.MgmtAddr()}, s.join...), IsDev: s.auth == authDevNames}
+	err := cmp.Or(dataErr, pkiErr)
+	if err == nil {
+		err = n.record(con)
 	}
-	if dir := defaultDataDir(con); dir != "" && s.pki == s.ownPKI() {
-		if other, _ := readLocalNode(dir); other.Data != dir {
-			_ = n.write(dir) // it may be read-only, as in a container, where BATON_DATA is set
-		}
+	if err != nil {
+		log.Warn("commands on this machine need --addr and --pki", "err", err)
 	}
 }
 
-// useLocalNode sets --pki and --addr of a command that connects to a cluster from this machine's
-// node. It does nothing if --pki is set or its default exists. configuredData is the data
-// directory in the configuration file, or "".
-func useLocalNode(con *console, flags *pflag.FlagSet, configuredData string) error {
-	if flags.Lookup("addr") == nil || flags.Lookup("pki") == nil || flags.Changed("pki") || isDir(defaultPKI) {
-		return nil
+// record writes the file to the node's data directory, and adds that directory to the index of this machine's nodes. It
+// ignores an index that is read-only, as in a container, where BATON_DATA is set.
+func (n localNode) record(con *console) error {
+	// In the default data directory, the file may be all that leads to a node of release 0.3.
+	if former, err := readLocalNode(n.Data); err == nil && n.Data == defaultDataDir(con) {
+		_ = indexDataDir(con, former.Data)
 	}
-	for _, dir := range localNodeDirs(con, configuredData) {
-		n, err := readLocalNode(dir)
-		if errors.Is(err, fs.ErrPermission) {
-			// The node belongs to another user. A command that needs certificates then reports that.
-			return flags.Set("pki", filepath.Join(dir, "pki"))
-		}
-		if err != nil {
-			continue
-		}
-		if !flags.Changed("addr") {
-			err = flags.Set("addr", strings.Join(n.Addrs, ","))
-		}
-		return errors.Join(err, flags.Set("pki", n.PKI))
+	if err := n.write(n.Data); err != nil {
+		return err
 	}
+	_ = indexDataDir(con, n.Data)
 	return nil
 }
 
-// localNodeDirs returns the directories that may hold the localNode of this machine, the likeliest first.
-func localNodeDirs(con *console, configuredData string) []string {
+// namedDataDirs returns the data directories that the environment and the configuration file name, in that order.
+func namedDataDirs(con *console, configuredData string) []string {
 	data, _ := con.Env(envName("data"))
-	return slices.DeleteFunc([]string{data, configuredData, defaultDataDir(con), systemDataDir}, func(dir string) bool { return dir == "" })
+	return slices.DeleteFunc([]string{data, configuredData}, func(dir string) bool { return dir == "" })
 }
 
-// findLocalData returns the data directory of this machine's node, or "".
+// findLocalData returns the data directory of a node of this machine, or "".
 func findLocalData(con *console) string {
-	for _, dir := range localNodeDirs(con, "") {
+	for _, dir := range namedDataDirs(con, "") {
 		if n, err := readLocalNode(dir); err == nil {
 			return n.Data
+		}
+	}
+	for _, c := range findLocalClusters(con) {
+		if !c.nodes[0].IsDev {
+			return c.nodes[0].Data
 		}
 	}
 	return ""

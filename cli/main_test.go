@@ -27,6 +27,7 @@ import (
 const runAsBaton = "TEST_RUN_AS_BATON"
 
 func TestMain(m *testing.M) {
+	systemDataDir = filepath.Join(os.DevNull, "baton") // so that no command finds a real node of this machine
 	commands.Register()
 	if os.Getenv(runAsBaton) != "" {
 		Main(nil)

@@ -248,6 +248,10 @@ func (p *program) reportError(err error) int {
 		p.console.newLog(slog.LevelError).Error("baton failed", "err", err)
 		return code
 	}
+	if errors.As(err, new(severalClustersError)) { // it has a line for each cluster
+		fmt.Fprintln(p.console.Stderr, "baton:", err)
+		return code
+	}
 	fmt.Fprintln(p.console.Stderr, "baton:", strings.ReplaceAll(err.Error(), "\n", "; "))
 	var usage usageError
 	if errors.As(err, &usage) {

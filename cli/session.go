@@ -210,11 +210,12 @@ func queryOptions(confirmed bool) []baton.QueryOption {
 func newSessionGetCmd(con *console) *cobra.Command {
 	var confirmed bool
 	cmd := &cobra.Command{
-		Use:     "get ID KEY",
-		Short:   "Read a key, linearizably",
-		Long:    "Reads a key. The session's user does not notice. " + operatorHelp,
-		Example: "  BATON_SECRET=… baton session get cart-7 colour --json",
-		Args:    cobra.ExactArgs(2),
+		Use:         "get ID KEY",
+		Annotations: changesNothing,
+		Short:       "Read a key, linearizably",
+		Long:        "Reads a key. The session's user does not notice. " + operatorHelp,
+		Example:     "  BATON_SECRET=… baton session get cart-7 colour --json",
+		Args:        cobra.ExactArgs(2),
 	}
 	addConfirmedFlag(cmd, &confirmed)
 	show := func(v baton.Value) {

@@ -34,10 +34,11 @@ type eventJSON struct {
 func newSessionAttachCmd(con *console) *cobra.Command {
 	var u clientFlags
 	cmd := &cobra.Command{
-		Use:     "attach ID",
-		Short:   "Follow a session's pushes and moves until Ctrl-C",
-		Example: "  BATON_SECRET=… baton session attach cart-7 --json",
-		Args:    cobra.ExactArgs(1),
+		Use:         "attach ID",
+		Annotations: changesNothing,
+		Short:       "Follow a session's pushes and moves until Ctrl-C",
+		Example:     "  BATON_SECRET=… baton session attach cart-7 --json",
+		Args:        cobra.ExactArgs(1),
 	}
 	u.addFlags(cmd)
 	u.addSecretFlag(cmd)

@@ -55,7 +55,7 @@ func (p *program) applySettings(cmd *cobra.Command) error {
 			}
 		}
 	})
-	errs = append(errs, useLocalNode(&p.console, cmd.Flags(), file["data"]))
+	errs = append(errs, chooseCluster(&p.console, cmd, file["data"]))
 	known := knownFlags(cmd.Root())
 	errs = append(errs, checkSettingNames(known, file, p.console.global.config)...)
 	p.unknown = findUnknownVariables(known, os.Environ())

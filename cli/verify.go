@@ -34,8 +34,9 @@ func newVerifyCmd(con *console) *cobra.Command {
 		ledger            string
 	)
 	cmd := &cobra.Command{
-		Use:   "verify",
-		Short: "Check a live cluster: one owner everywhere, one state on all replicas",
+		Use:         "verify",
+		Annotations: changesNothing,
+		Short:       "Check a live cluster: one owner everywhere, one state on all replicas",
 		Long: "Compares the nodes' state hashes at one log index and their records of the sessions that they served.\n" +
 			"With --deep each node also reads its whole database, and compares it with its checksums and its hash.\n" +
 			"With a ledger that bench wrote, it also reads every session of it again and compares.\nExit 5 on a violation.",

@@ -32,6 +32,8 @@ type Console interface {
 
 	// AddClientFlags adds the flags with which a client finds a cluster. Call cluster after they are parsed.
 	AddClientFlags(cmd *cobra.Command) (cluster func() (Cluster, error))
+	// NameCluster prints which cluster the command is about to change, unless --quiet or --json is set.
+	NameCluster(ctx context.Context, c Cluster)
 	// CheckAddr returns a usage error unless the value of a flag is HOST:PORT.
 	CheckAddr(flag, addr string) error
 

@@ -68,8 +68,11 @@ func newBenchCmd(con cliext.Console) *cobra.Command {
 			return con.UsageError(err, "baton bench")
 		}
 		cluster, err := findCluster()
-		if err != nil && !b.Self {
-			return err
+		if !b.Self {
+			if err != nil {
+				return err
+			}
+			con.NameCluster(ctx, cluster)
 		}
 		b.Cluster, b.Logf = demo.Target(cluster), con.Logf
 		out, err := demo.Bench(ctx, b)

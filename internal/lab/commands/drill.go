@@ -51,6 +51,7 @@ func newDrillKillCmd(con cliext.Console) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		con.NameCluster(ctx, cluster)
 		d.Cluster, d.Node, d.Logf = demo.Target(cluster), args[0], con.Logf
 		return runDrill(ctx, con, d)
 	})
