@@ -26,7 +26,7 @@ const (
 	// bytesAhead bounds the size of those files. No writer makes a single segment as large.
 	bytesAhead = 64 << 20
 	// decodedAhead is small, because a file of any size may decompress to 32 MiB.
-	decodedAhead = 3
+	decodedAhead = 4
 )
 
 // Reader reads the content of an archive. Its methods fail with SNAPSHOT_BAD for a file that is damaged, or is not what its
@@ -162,63 +162,80 @@ func (r *Reader) decodeSegment(f File, file []byte) (s *fsm.Segment, err error) 
 	return s, err
 }
 
-// fetch is a segment on its way to eachSegment.
+// fetch is a segment on its way through a fetcher. err is that of either step.
 type fetch struct {
-	mayDecode chan struct{} // closed when the segment is one of the next decodedAhead
-	done      chan struct{} // closed when segment or err is set
-	segment   *fsm.Segment
-	err       error
+	file                File
+	content             []byte
+	segment             *fsm.Segment
+	err                 error
+	downloaded, decoded chan struct{} // closed after that step
 }
 
-// fetchSegment downloads a file while it holds one of the slots, and decodes it when its turn comes.
-func (r *Reader) fetchSegment(ctx context.Context, f File, slots chan struct{}, mayDecode <-chan struct{}) (*fsm.Segment, error) {
-	select {
-	case slots <- struct{}{}:
-	case <-ctx.Done():
-		return nil, ctx.Err()
+// fetcher downloads and decodes segments, each in the order in which they are sent to it.
+type fetcher struct {
+	downloads, decodes chan *fetch
+	cancel             context.CancelFunc
+	workers            sync.WaitGroup
+}
+
+// startFetcher starts a fetcher for a number of files. The caller must stop it.
+func (r *Reader) startFetcher(ctx context.Context, files int) *fetcher {
+	ctx, cancel := context.WithCancel(ctx)
+	p := &fetcher{downloads: make(chan *fetch, filesAhead), decodes: make(chan *fetch, decodedAhead), cancel: cancel}
+	for range min(files, requestsMax) {
+		p.workers.Go(func() {
+			for f := range p.downloads {
+				if f.err = ctx.Err(); f.err == nil {
+					f.content, f.err = r.download(ctx, f.file)
+				}
+				close(f.downloaded)
+			}
+		})
 	}
-	file, err := r.download(ctx, f)
-	<-slots
-	if err != nil {
-		return nil, err
+	for range decodedAhead {
+		p.workers.Go(func() {
+			for f := range p.decodes {
+				<-f.downloaded
+				if f.err == nil {
+					f.segment, f.err = r.decodeSegment(f.file, f.content)
+				}
+				close(f.decoded)
+			}
+		})
 	}
-	select {
-	case <-mayDecode:
-		return r.decodeSegment(f, file)
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return p
+}
+
+func (p *fetcher) stop() {
+	p.cancel()
+	close(p.downloads)
+	close(p.decodes)
+	p.workers.Wait()
 }
 
 // eachSegment calls visit with each segment, in order, until it fails or returns false. It downloads the later segments
 // meanwhile. The error of a later segment is returned only in its turn.
 func (r *Reader) eachSegment(ctx context.Context, files []File, visit func(File, *fsm.Segment) (more bool, err error)) error {
-	var fetchers sync.WaitGroup
-	defer fetchers.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	slots := make(chan struct{}, requestsMax)
+	fetcher := r.startFetcher(ctx, len(files))
+	defer fetcher.stop()
 	var queue []*fetch // of the files from i on
 	var queuedBytes int64
-	decoding := 0 // the number of fetches in queue that may decode
+	decoding := 0 // the number of fetches in queue that were sent to be decoded
 	for i, f := range files {
 		for _, file := range files[i+len(queue):] {
 			if len(queue) == filesAhead || len(queue) > 0 && queuedBytes+file.Bytes > bytesAhead {
 				break
 			}
-			next := &fetch{mayDecode: make(chan struct{}), done: make(chan struct{})}
+			next := &fetch{file: file, downloaded: make(chan struct{}), decoded: make(chan struct{})}
 			queue = append(queue, next)
 			queuedBytes += file.Bytes
-			fetchers.Go(func() {
-				defer close(next.done)
-				next.segment, next.err = r.fetchSegment(ctx, file, slots, next.mayDecode)
-			})
+			fetcher.downloads <- next
 		}
 		for ; decoding < min(decodedAhead, len(queue)); decoding++ {
-			close(queue[decoding].mayDecode)
+			fetcher.decodes <- queue[decoding]
 		}
 		head := queue[0]
-		<-head.done
+		<-head.decoded
 		queue[0] = nil // so that the segment can be freed
 		queue = queue[1:]
 		queuedBytes -= f.Bytes

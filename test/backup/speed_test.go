@@ -50,11 +50,13 @@ func TestRestoreSpeed(t *testing.T) {
 
 	restore := func(program string) time.Duration {
 		began := time.Now()
-		out, err := exec.Command(program, "snapshot", "restore", location, "--backup-endpoint", distant.URL, "--backup-key-file", keyFile,
-			"--init", "--name", "n1", "--data", filepath.Join(t.TempDir(), "n1"), "--mgmt-addr", "127.0.0.1:7401").CombinedOutput()
+		cmd := exec.Command(program, "snapshot", "restore", location, "--backup-endpoint", distant.URL, "--backup-key-file", keyFile,
+			"--init", "--name", "n1", "--data", filepath.Join(t.TempDir(), "n1"), "--mgmt-addr", "127.0.0.1:7401")
+		out, err := cmd.CombinedOutput()
 		if err != nil || !strings.Contains(string(out), fmt.Sprintf("index %d of cluster", last)) {
 			t.Fatalf("%s: %v: %s", program, err, out)
 		}
+		t.Logf("%s has used the processors for %v", program, cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
 		return time.Since(began)
 	}
 	restore(batonProgram) // it fills the cache
