@@ -248,9 +248,9 @@ func testAppLabels(t *testing.T, _ *testCluster, s *appSession, connect func() *
 	for members, want := range map[string]string{
 		`"error":{"code":"sold_out","message":"no"}`:                "application_error",
 		`"error":{"code":"retry"}`:                                  "application_error",
-		`"pushes":[{"topic":"no spaces"}]`:                          "handler_error",
-		`"alarms":[{"name":"unknown"}]`:                             "handler_error",
-		`"delete":7`:                                                "handler_error",
+		`"pushes":[{"topic":"no spaces"}]`:                          "bad_payload",
+		`"alarms":[{"name":"unknown"}]`:                             "bad_payload",
+		`"delete":7`:                                                "bad_payload",
 		`"pushes":[` + strings.Repeat("{},", 100_000) + `{}]`:       "value_too_large",
 		`"reply":"` + strings.Repeat("x", wire.ReplyBytesMax) + `"`: "reply_too_large",
 	} {
@@ -625,7 +625,7 @@ func testAppItems(t *testing.T, c *testCluster, s *appSession, connect func() *s
 	done("bad_payload")
 
 	for edit, want := range map[string]string{
-		`{"op":"append","map":"m"}`: "handler_error", `{"op":"append","list":"m"}`: "handler_error", `{"op":"set","list":"l","key":"a1"}`: "handler_error",
+		`{"op":"append","map":"m"}`: "bad_payload", `{"op":"append","list":"m"}`: "bad_payload", `{"op":"set","list":"l","key":"a1"}`: "bad_payload",
 		`{"op":"set","list":"l","number":3}`: "bad_key", `{"op":"append","list":"a list"}`: "bad_key",
 	} {
 		done = s.call("add", "1")

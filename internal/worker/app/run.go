@@ -292,11 +292,12 @@ func (r *run) apply(c *conn, m *message) ([]byte, error) {
 	return orNull(m.Reply), err
 }
 
-// reportInvalid logs that an app has responded with an invalid message, and returns the error for the caller.
+// reportInvalid logs that an app has responded with an invalid message, and returns the error for the caller. That is
+// BAD_PAYLOAD, which also ends a task that has made the call: another attempt would be refused again.
 func (c *conn) reportInvalid(r *request, why error) error {
 	text := wire.Clip(wire.AsError(why).Message, 200)
 	c.log.Error("an app sent an invalid result", "session", r.Session, "handler", r.Name, "err", text)
-	return wire.Errorf(wire.Code_HANDLER_ERROR, "the result of %q is invalid: %s", r.Name, text)
+	return wire.Errorf(wire.Code_BAD_PAYLOAD, "the result of %q is invalid: %s", r.Name, text)
 }
 
 // asError converts the error that an app's handler has returned to a Go error. BAD_PAYLOAD, HANDLER_ERROR and the
