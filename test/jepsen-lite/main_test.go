@@ -143,8 +143,8 @@ func catchMutant(t *testing.T, m mutants.Mutant, bin string, more ...string) {
 	t.Helper()
 	for seed := 1; seed <= seedsMax; seed++ {
 		code, r := tryMutant(t, bin, m.Nemesis, strconv.Itoa(seed), "15s", more...)
-		if code != exitOK {
-			t.Logf("%s: caught with seed %d, %s: %v", m.Fault, seed, r.Conclusion(), slices.Concat(r.Violations, r.Undecided)[0])
+		if code == exitViolation {
+			t.Logf("%s: caught with seed %d, %s: %v", m.Fault, seed, r.Conclusion(), r.Violations[0])
 			_ = os.RemoveAll(r.Dir)
 			return
 		}
