@@ -211,6 +211,9 @@ func applyEndRestore(tx *state.Tx, c *wire.EndRestore, res *wire.Result) {
 	default:
 		res.Code = cmp.Or(checkRestoredSession(tx, v, v.Draft.Bytes()), checkRestoredRevocations(tx, c.GetRevocations()))
 		if res.Code == wire.Code_OK {
+			if tx.BeforeRestore != nil {
+				tx.BeforeRestore(&tx.Reader, c)
+			}
 			addRestoredSession(tx, tx.TakeDraft(v), c)
 			applyNoteAct(tx, &wire.NoteAct{Session: id, Act: "restore", By: c.GetBy()}, res)
 		}

@@ -14,10 +14,15 @@ import (
 // other method of Store.
 type Store struct {
 	*state.Reader
+	// BeforeRestore, if set, is called for each EndRestore that succeeds, while the state still has the session that the
+	// command replaces. It must only read. A replay of a backup uses it to get that session with all its writes, also
+	// those in the same entry.
+	BeforeRestore func(*Reader, *wire.EndRestore)
+
 	machine *state.Machine
 }
 
-func storeOf(m *state.Machine) *Store { return &Store{m.Reader(), m} }
+func storeOf(m *state.Machine) *Store { return &Store{Reader: m.Reader(), machine: m} }
 
 // New returns an empty store in memory, with no cluster id and log time 0.
 func New() *Store { return storeOf(state.New()) }
@@ -90,7 +95,9 @@ func (s *Store) beginEntry(index uint64, e *wire.Entry) *state.Tx {
 	if n := len(e.GetCommands()); index <= s.Index() || n > wire.EntryCommandsMax {
 		panic(fmt.Sprintf("store: entry %d of %d commands after entry %d", index, n, s.Index()))
 	}
-	return s.machine.BeginEntry(index, e)
+	tx := s.machine.BeginEntry(index, e)
+	tx.BeforeRestore = s.BeforeRestore
+	return tx
 }
 
 // SetVoters applies the Raft configuration entry with the given log index, whose voters have the given ids. It must be

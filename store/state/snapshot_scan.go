@@ -17,6 +17,9 @@ type SessionVisitor interface {
 	Key(key string, value []byte)
 	Timer(t *wire.Timer)
 	Item(collection, key string, value []byte)
+	// Imported receives the id of each session that has arrived from another cell in an unfinished handoff. The other
+	// cell's copy of that session is out of date, also if the session has ended since.
+	Imported(id string)
 	// Revocation receives a revocation of access. It may be called before or after Session is called for the session
 	// that the revocation names.
 	Revocation(v *wire.Revocation)
@@ -42,11 +45,36 @@ func ScanSessions(next func() (*wire.SnapshotRecord, error), v SessionVisitor) (
 			return scan.visitContent(space, row)
 		}
 	})
-	at := SnapshotTime{LogUS: scan.timeUS}
-	if scan.clock != nil {
-		at.UnixUS = int64(scan.timeUS-scan.clock.GetJumpedUs()) + scan.clock.GetOffsetUs()
+	return snapshotTimeOf(scan.timeUS, scan.clock), err
+}
+
+// ScanSession is like ScanSessions for one session of the present state, if it exists.
+func (r *Reader) ScanSession(id string, v SessionVisitor) SnapshotTime {
+	if s := r.Header(id); s != nil && v.Session(s, false) {
+		for e := range entries.In(&s.Rows).All(r) {
+			v.Key(e.key, e.value)
+		}
+		for t := range timers.In(&s.Rows).All(r) {
+			v.Timer(t)
+		}
+		for i := range s.collections {
+			for e := range items.In(&s.collections[i].items).All(r) {
+				v.Item(s.collections[i].name, e.key, e.value)
+			}
+		}
+		for _, revocation := range r.SessionRevocations(id) {
+			v.Revocation(revocation)
+		}
 	}
-	return at, err
+	return snapshotTimeOf(r.TimeUS(), r.cluster.GetWallClock())
+}
+
+func snapshotTimeOf(logUS uint64, clock *wire.WallClock) SnapshotTime {
+	at := SnapshotTime{LogUS: logUS}
+	if clock != nil {
+		at.UnixUS = int64(logUS-clock.GetJumpedUs()) + clock.GetOffsetUs()
+	}
+	return at
 }
 
 type sessionScan struct {
@@ -54,6 +82,7 @@ type sessionScan struct {
 	wanted  *Session // the session whose rows follow, if the visitor wants them; otherwise nil
 	timeUS  uint64
 	clock   *wire.WallClock
+	cell    *wire.CellRow // its table precedes those of handoffs
 }
 
 // visitIfIn decodes a row and calls visit, if the row belongs to t.
@@ -80,7 +109,16 @@ func (c *sessionScan) visitRow(row table.Row) error {
 		visitIfIn(clusterTable, row, func(r *wire.ClusterRow) { c.clock = r.GetWallClock() }),
 		visitIfIn(Revocations, row, c.visitor.Revocation),
 		visitIfIn(Sessions, row, func(s *Session) { offer(s, false) }),
+		visitIfIn(cellTable, row, func(r *wire.CellRow) { c.cell = r }),
+		visitIfIn(imported, row, func(h *handoffKey) {
+			if h.number == c.cell.GetArrivals() {
+				c.visitor.Imported(h.id)
+			}
+		}),
 		visitIfIn(exported, row, func(e *exportedSession) {
+			if e.number != c.cell.GetDepartures() { // its handoff has ended
+				return
+			}
 			offer(&e.header, true)
 			for _, v := range e.parcel.GetRevocations() {
 				c.visitor.Revocation(v)

@@ -17,6 +17,8 @@ type Tx struct {
 	// NeedsResults is false if nobody reads the results of the entry. A command may then omit their costly fields, but
 	// must make the same changes (S4).
 	NeedsResults bool
+	// BeforeRestore is that of store.Store, and may be nil.
+	BeforeRestore func(*Reader, *wire.EndRestore)
 
 	edited []*Session // the values of Reader.editing, in the order in which they were opened
 	// The following fields describe the entry that is being applied.
