@@ -81,6 +81,22 @@ func (c *Cluster) PlanCell(cell string, at Moment) (Plan, error) {
 	return p, nil
 }
 
+// CutThrough returns a cut that begins at or before an index of a cell, and has all later entries up to the first gap.
+// isWhole is set if there is no such gap. The index 0 stands for the cell's oldest base. It fails with BAD_REQUEST if the
+// index is outside the archive.
+func (c *Cluster) CutThrough(cell string, index uint64) (cut Cut, isWhole bool, err error) {
+	h := c.historyOf(cell)
+	for i, v := range slices.Backward(h.intervals) {
+		if index == 0 && i == 0 || v.Start().Last <= index && index <= v.End().Last {
+			cut = v.cut(Moment{Index: max(index, v.Start().Last)})
+			cut.Segments = slices.DeleteFunc(slices.Clone(v.Segments), func(f File) bool { return f.Last <= cut.Base.Last })
+			cut.Until = Moment{Index: v.End().Last}
+			return cut, i == len(h.intervals)-1 && !h.lacksEnd, nil
+		}
+	}
+	return Cut{}, false, h.errOutside(fmt.Sprint("index ", index))
+}
+
 // resolveTime returns the time of a restore, which is the archive's end for the zero time. h must have begun by then.
 func (c *Cluster) resolveTime(h *history, at time.Time) (time.Time, error) {
 	if at.IsZero() {
