@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/baton-cluster/baton/server"
 )
 
 // machine is the environment of a machine that has a state directory of its own.
@@ -28,6 +30,11 @@ func (m machine) lookupEnv(name string) (string, bool) {
 // start runs "start --json" in this process, and returns its output and a function that stops the
 // node.
 func (m machine) start(t *testing.T, args ...string) (out *json.Decoder, stop func()) {
+	return m.startWith(t, nil, args...)
+}
+
+// startWith is start for a program with the handlers of mux.
+func (m machine) startWith(t *testing.T, mux *server.Mux, args ...string) (out *json.Decoder, stop func()) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +43,7 @@ func (m machine) start(t *testing.T, args ...string) (out *json.Decoder, stop fu
 	var running sync.WaitGroup
 	running.Go(func() {
 		defer w.Close()
-		p := &program{console: console{Stdout: w, Stderr: io.Discard, Env: m.lookupEnv}}
+		p := &program{options: options{mux: mux}, console: console{Stdout: w, Stderr: io.Discard, Env: m.lookupEnv}}
 		p.Run(ctx, slices.Concat([]string{"start", "--json"}, args))
 	})
 	stop = func() { cancel(); running.Wait() }

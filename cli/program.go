@@ -171,6 +171,7 @@ func (p *program) commandGroups() []commandGroup {
 			"Sessions and users",
 			[]*cobra.Command{
 				newSessionCmd(con),
+				newExportCmd(con),
 				newEraseCmd(con),
 				newClientsCmd(con),
 				newTokenCmd(con),

@@ -3,11 +3,14 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
@@ -28,6 +31,10 @@ type selection struct {
 	name     string
 	isPrefix bool
 	cell     string // the cell whose backup has them; empty: any
+	// listsTakenBack is set if the command prints the withdrawals of access that came after the moment.
+	listsTakenBack bool
+	// needsNewest is set if the running cluster's backup must have all writes, even though no moment is named.
+	needsNewest bool
 	// live is the status of the running cluster, or the zero value.
 	live admin.Status
 	// isShipped is set if that cluster has shipped each write up to the moment, even if its backup ends before.
@@ -47,7 +54,104 @@ func (s selection) mayMatchBeyond(state *fsm.FSM) bool {
 	return s.isPrefix || !state.Store().HasSession(s.name)
 }
 
-// extractSessions reads the selected sessions from a backup. It fails if there is none.
+// sessionSource holds the flags of the commands that take sessions from a backup, by default from the running cluster's own.
+type sessionSource struct {
+	con        *console
+	command    string // for usage errors
+	cluster    clusterFlags
+	source     sourceFlags
+	from, cell string
+	// policy is that of the running cluster.
+	policy admin.BackupPolicy
+}
+
+func (c *sessionSource) addFlags(cmd *cobra.Command, fromUsage string) {
+	c.cluster.addFlags(cmd)
+	f := cmd.Flags()
+	c.source.addFlags(f)
+	c.source.addMomentFlags(f)
+	f.StringVar(&c.from, "from", "", fromUsage)
+	f.StringVar(&c.cell, "from-cell", "", "read only this cell of a continuous backup; --at INDEX needs it if the cluster has several")
+}
+
+// locate reads the running cluster's policy, and makes its target the source unless --from is set.
+func (c *sessionSource) locate(ctx context.Context, a *admin.Client) (err error) {
+	request, cancel := context.WithTimeout(ctx, c.cluster.timeout)
+	defer cancel()
+	if c.policy, err = a.BackupPolicy(request); err != nil || c.from != "" {
+		return err
+	}
+	if c.policy.Target == "" {
+		return usageError{
+			errors.New("the cluster has no continuous backup: name a backup with --from, such as a file of `baton snapshot save`"),
+			c.command,
+		}
+	}
+	c.from, c.source.endpoint = c.policy.Target, cmp.Or(c.source.endpoint, c.policy.Endpoint)
+	c.source.region = c.policy.Region
+	if err := awaitPath(ctx, c.from); err != nil {
+		return err
+	}
+	if strings.HasPrefix(c.from, "/") && !isDir(c.from) {
+		return localError{
+			fmt.Errorf("the cluster's backup is in %s, which this machine does not have: name its path here with --from", c.from),
+		}
+	}
+	return nil
+}
+
+// extractLive reads the selected sessions. If the source is a continuous backup, it first waits until the running cluster
+// has shipped the moment.
+func (c *sessionSource) extractLive(ctx context.Context, a *admin.Client, wanted selection) (*restore.Extract, error) {
+	if err := c.locate(ctx, a); err != nil {
+		return nil, err
+	}
+	wanted.cell = c.cell
+	wanted.isAtTarget = c.from == c.policy.Target
+	if _, file := splitSnapshotSource(c.from); file == "" {
+		if err := awaitShipped(ctx, c.con, a, c.source.at, &wanted); err != nil {
+			return nil, err
+		}
+		if err := c.checkShipped(wanted); err != nil {
+			return nil, err
+		}
+	}
+	return c.source.extractSessions(ctx, c.con, c.from, wanted)
+}
+
+// checkShipped refuses a moment of the running cluster whose writes are not all in the backup. A replay would end before them,
+// as it does for an idle cell. It only warns if any recent state will do, or if that of another cluster is wanted.
+func (c *sessionSource) checkShipped(wanted selection) error {
+	const lacking = "the cluster has not shipped all writes up to that moment: see `baton status`"
+	own := wanted.live.ClusterID
+	isOwn := cmp.Or(c.source.fromCluster, own) == own
+	isPaused := wanted.needsNewest && wanted.live.Backup.Paused != nil
+	switch {
+	case !wanted.isBehind && !isPaused:
+	case isOwn && (c.source.at.isSet() || wanted.needsNewest):
+		return &baton.Error{
+			Code:    baton.CodeBadRequest,
+			Message: lacking + ". Name an earlier moment with --at, or with --from-cell a cell whose backup works",
+		}
+	default:
+		fmt.Fprintln(c.con.Stderr, "warning: "+lacking)
+	}
+	return nil
+}
+
+// requireSession returns the first session of an extract. It fails if there is none.
+func requireSession(extract *restore.Extract, wanted selection) (*restore.Session, error) {
+	s, err := extract.First()
+	if err == nil && s == nil {
+		err = &baton.Error{Code: baton.CodeUnknownSession, Message: fmt.Sprintf(
+			"no session of this backup matches %q: name a moment with --at, or a file, from when the session existed; see `baton snapshot list`",
+			wanted.name,
+		)}
+	}
+	return s, err
+}
+
+// extractSessions reads the selected sessions from a backup.
 func (s *sourceFlags) extractSessions(
 	ctx context.Context,
 	con *console,
@@ -65,13 +169,6 @@ func (s *sourceFlags) extractSessions(
 			return err
 		})
 	}
-	if err == nil && len(extract.Sessions) == 0 {
-		extract.Close()
-		err = &baton.Error{Code: baton.CodeUnknownSession, Message: fmt.Sprintf(
-			"no session of this backup matches %q: name a moment with --at, or a file, from when the session existed; see `baton snapshot list`",
-			wanted.name,
-		)}
-	}
 	return extract, err
 }
 
@@ -86,24 +183,42 @@ func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *op
 	if err != nil {
 		return nil, err
 	}
+	if wanted.needsNewest && plan.Cuts[0].Chain.ID.Cluster == own {
+		if err := checkHasEnds(a, plan, wanted.live); err != nil {
+			return nil, err
+		}
+	}
 	if wanted.isShipped && wanted.isAtTarget && plan.Cuts[0].Chain.ID.Cluster == own {
 		if err := checkIdle(a, plan.EarlyEnds, wanted.live); err != nil {
 			return nil, err
 		}
 		plan.EarlyEnds = nil
 	}
-	a.readsOn = own != ""
+	a.readsOn = wanted.listsTakenBack
 	return restore.ReadCells(wanted.matches, func(readCell func(io.Reader) error) error {
 		return a.replayEach(ctx, con, plan, func(r *archive.Reader, cut archive.Cut, state *fsm.FSM) (bool, error) {
 			if err := readAsBackup(ctx, state, readCell); err != nil {
 				return false, err
 			}
-			if own != "" {
+			if wanted.listsTakenBack {
 				printTakenBack(con.Stderr, r.TakenBack(ctx, cut.Chain, state.Store().Reader, wanted.matches))
 			}
 			return wanted.mayMatchBeyond(state), nil
 		})
 	})
+}
+
+// checkHasEnds fails unless the archive has all that the running cluster has shipped, of the cells of a plan.
+func checkHasEnds(a *openedArchive, plan archive.Plan, live admin.Status) error {
+	var ends []archive.EarlyEnd
+	for _, cut := range plan.Cuts {
+		last := cut.Base
+		if n := len(cut.Segments); n > 0 {
+			last = cut.Segments[n-1]
+		}
+		ends = append(ends, archive.EarlyEnd{Cell: cut.Chain.ID.Cell, Time: last.Time})
+	}
+	return checkIdle(a, ends, live)
 }
 
 // checkIdle fails unless the chains that end early have all that the running cluster has shipped. Only then were their cells idle.

@@ -109,30 +109,42 @@ func followSession(ctx context.Context, con *console, s *baton.Session) error {
 
 func newSessionListCmd(con *console) *cobra.Command {
 	var (
-		r clusterFlags
-		f admin.SessionFilter
+		r     clusterFlags
+		f     admin.SessionFilter
+		sizes bool
 	)
 	cmd := &cobra.Command{
-		Use:     "list",
-		Short:   "List sessions by id",
-		Example: "  baton session list --owner n1 --limit 20 --json\n  baton session list --prefix cart- --limit 0",
-		Args:    cobra.NoArgs,
+		Use:   "list",
+		Short: "List sessions by id, or the largest types and sessions",
+		Example: "  baton session list --owner n1 --limit 20 --json\n  baton session list --prefix cart- --limit 0\n" +
+			"  baton session list --sizes",
+		Args: cobra.NoArgs,
 	}
 	r.addFlags(cmd)
 	cmd.Flags().StringVar(&f.Owner, "owner", "", "only sessions that this node owns")
 	cmd.Flags().BoolVar(&f.Failures, "failures", false, "only sessions that keep a failure; see baton session retry")
 	cmd.Flags().StringVar(&f.Prefix, "prefix", "", "only ids that begin with this")
 	cmd.Flags().StringVar(&f.After, "after", "", "only ids above this one: the last of a former listing")
-	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all)")
+	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all); with --sizes, 10 by default and at most 1000")
+	cmd.Flags().BoolVar(&sizes, "sizes", false, "print the bytes and sessions of each type, and the largest sessions")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if f.Limit < 0 {
 			return usageError{errors.New("--limit must not be negative"), "baton session list"}
+		}
+		if sizes && f.Limit == sessionsListed && !cmd.Flags().Changed("limit") {
+			f.Limit = largestListed
+		}
+		if sizes && (f.Limit == 0 || f.Limit > largestListedMax) {
+			return usageError{errors.New("with --sizes, --limit must be 1 to 1000"), "baton session list"}
 		}
 		a, err := r.dialAdmin(ctx)
 		if err != nil {
 			return err
 		}
 		defer a.Close()
+		if sizes {
+			return listSizes(ctx, con, a, r.timeout, f)
+		}
 		return listSessions(ctx, con, a, r.timeout, f)
 	})
 	return withCellFlag(cmd)

@@ -25,19 +25,19 @@ const (
 
 // sessionRestore is the command "session restore".
 type sessionRestore struct {
-	con              *console
-	cluster          clusterFlags
-	source           sourceFlags
-	options          restore.Options
-	from, prefix, as string
-	cell             string
-	noUndo           bool
-	// policy is that of the running cluster.
-	policy admin.BackupPolicy
+	sessionSource
+	options    restore.Options
+	prefix, as string
+	noUndo     bool
+	// undone is the earlier restore that this one takes back, if it is set.
+	undone restoreMark
 }
 
 func newSessionRestoreCmd(con *console) *cobra.Command {
-	c := sessionRestore{con: con, options: restore.Options{Rate: restore.RateDefault}}
+	c := sessionRestore{
+		sessionSource: sessionSource{con: con, command: "baton session restore"},
+		options:       restore.Options{Rate: restore.RateDefault},
+	}
 	cmd := &cobra.Command{
 		Use:   "restore (ID | --prefix PREFIX) (--at MOMENT | --from SOURCE)",
 		Short: "Restore sessions from a backup into the running cluster",
@@ -51,13 +51,9 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 		Args: cobra.MaximumNArgs(1),
 		RunE: con.wrapRun(c.run),
 	}
-	c.cluster.addFlags(cmd)
+	c.addFlags(cmd, "the backup (default with --at: the target of the cluster's backup policy)")
 	c.cluster.setDefaultTimeout(restoreTimeout)
 	f := cmd.Flags()
-	c.source.addFlags(f)
-	c.source.addMomentFlags(f)
-	f.StringVar(&c.from, "from", "", "the backup (default with --at: the target of the cluster's backup policy)")
-	f.StringVar(&c.cell, "from-cell", "", "read only this cell of a continuous backup; --at INDEX needs it if the cluster has several")
 	f.StringVar(&c.prefix, "prefix", "", "restore all sessions whose ids begin with this, and skip those that exist")
 	f.Func("as", "restore under this `id`; with --prefix, replace the prefix by this", func(id string) error {
 		c.as = id
@@ -69,6 +65,7 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 	f.BoolVar(&c.options.DryRun, "dry-run", false, "only check, and print what would be restored")
 	f.BoolVar(&c.options.Overwrite, "overwrite", false, "replace a session that exists: its present state is deleted")
 	f.BoolVar(&c.noUndo, "no-undo", false, "with --overwrite: go on even if the continuous backup could not bring the present session back")
+	f.Var(&c.undone, "undo", "bring back what a restore of a prefix has replaced; that restore has printed the value")
 	f.BoolVar(
 		&c.options.Timers,
 		"run-alarms-and-tasks",
@@ -81,6 +78,11 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 
 func (c *sessionRestore) validate(args []string) error {
 	switch {
+	case c.options.Rate < restoreRateMin:
+		return errors.New("--rate must be at least 64KiB")
+	case c.undone.isSet() && (len(args) > 0 || c.prefix != "" || c.as != "" || c.cell != "" || c.source.at.isSet()):
+		return errors.New("--undo selects the sessions and their moments itself: run the command as it was printed")
+	case c.undone.isSet():
 	case (len(args) == 0) == (c.prefix == ""):
 		return errors.New("name either a session or a --prefix")
 	case c.from == "" && !c.source.at.isSet():
@@ -89,49 +91,63 @@ func (c *sessionRestore) validate(args []string) error {
 		return errors.New(
 			"--run-alarms-and-tasks cannot be used with --as: idempotency keys depend on the session's id, so other systems would not recognize a repeat",
 		)
-	case c.options.Rate < restoreRateMin:
-		return errors.New("--rate must be at least 64KiB")
 	}
 	return nil
 }
 
 func (c *sessionRestore) run(ctx context.Context, args []string) error {
 	if err := c.validate(args); err != nil {
-		return usageError{err, "baton session restore"}
+		return usageError{err, c.command}
 	}
 	a, err := c.cluster.dialAdmin(ctx)
 	if err != nil {
 		return err
 	}
 	defer a.Close()
-	name, isPrefix := c.prefix, len(args) == 0
-	if !isPrefix {
-		name = args[0]
+	if c.undone.isSet() {
+		return c.runUndo(ctx, a)
 	}
-	extract, err := c.extract(ctx, a, selection{name: name, isPrefix: isPrefix, cell: c.cell})
+	wanted := selection{name: c.prefix, isPrefix: len(args) == 0, listsTakenBack: true}
+	if !wanted.isPrefix {
+		wanted.name = args[0]
+	}
+	extract, err := c.extractLive(ctx, a, wanted)
 	if err != nil {
 		return err
 	}
 	defer extract.Close()
-	undo, err := c.prepareUndo(ctx, a, selection{name: cmp.Or(c.as, name), isPrefix: isPrefix})
+	if _, err := requireSession(extract, wanted); err != nil {
+		return err
+	}
+	return c.restoreAll(ctx, a, extract, wanted)
+}
+
+// restoreAll restores the sessions of an extract, which were selected by wanted.
+func (c *sessionRestore) restoreAll(ctx context.Context, a *admin.Client, extract *restore.Extract, wanted selection) (err error) {
+	isPrefix := wanted.isPrefix
+	undo, err := c.prepareUndo(ctx, a, selection{name: cmp.Or(c.as, wanted.name), isPrefix: isPrefix})
 	if err != nil {
 		return err
 	}
-	defer undo.await(ctx, c.con, a)
+	defer func() { undo.finish(ctx, c.con, a, err) }()
 	c.options.Timeout = c.cluster.timeout
 	restorer := restore.NewRestorer(extract, a, c.options)
-	var restored, bytes uint64
+	var sessions, restored, bytes uint64
 	var refusal error
-	for _, s := range extract.Sessions {
+	for s, err := range extract.Sessions() {
+		if err != nil {
+			return err
+		}
+		sessions++
 		id := s.ID
 		if c.as != "" {
-			id = c.as + strings.TrimPrefix(id, name)
+			id = c.as + strings.TrimPrefix(id, wanted.name)
 		}
 		switch out, err := restorer.Restore(ctx, s, id); {
 		case err == nil:
 			restored, bytes = restored+1, bytes+out.Bytes
 			line := restoredSessionJSON{out, undo.command(out)}
-			c.con.print(line, func(w io.Writer) { c.printOutcome(w, line) })
+			c.con.print(line, func(w io.Writer) { c.printOutcome(w, line, isPrefix) })
 		case isPrefix && baton.CodeOf(err) == baton.CodeSessionExists && !c.options.Overwrite:
 			c.con.logf("skipped %s, which exists", id)
 		case isPrefix && exitCode(err) == exitRefused && !isTransient(err):
@@ -142,61 +158,9 @@ func (c *sessionRestore) run(ctx context.Context, args []string) error {
 		}
 	}
 	if isPrefix {
-		c.con.logf("%s %d of %d sessions, %s", c.verb(), restored, len(extract.Sessions), formatSize(bytes))
+		c.con.logf("%s %d of %d sessions, %s", c.verb(), restored, sessions, formatSize(bytes))
 	}
 	return refusal
-}
-
-// extract reads the selected sessions. If the source is the running cluster's own backup, it first waits for the moment.
-func (c *sessionRestore) extract(ctx context.Context, a *admin.Client, wanted selection) (_ *restore.Extract, err error) {
-	request, cancel := context.WithTimeout(ctx, c.cluster.timeout)
-	defer cancel()
-	c.policy, err = a.BackupPolicy(request)
-	switch {
-	case err != nil:
-		return nil, err
-	case c.from == "" && c.policy.Target == "":
-		return nil, usageError{errors.New("the cluster has no continuous backup: name a backup with --from"), "baton session restore"}
-	case c.from == "":
-		c.from, c.source.endpoint = c.policy.Target, cmp.Or(c.source.endpoint, c.policy.Endpoint)
-		c.source.region = c.policy.Region
-		if err := awaitPath(ctx, c.from); err != nil {
-			return nil, err
-		}
-		if strings.HasPrefix(c.from, "/") && !isDir(c.from) {
-			return nil, localError{
-				fmt.Errorf("the cluster's backup is in %s, which this machine does not have: name its path here with --from", c.from),
-			}
-		}
-	}
-	wanted.isAtTarget = c.from == c.policy.Target
-	if _, file := splitSnapshotSource(c.from); file == "" {
-		if err := awaitShipped(ctx, c.con, a, c.source.at, &wanted); err != nil {
-			return nil, err
-		}
-		if err := c.checkShipped(wanted); err != nil {
-			return nil, err
-		}
-	}
-	return c.source.extractSessions(ctx, c.con, c.from, wanted)
-}
-
-// checkShipped refuses a moment of the running cluster whose writes are not all in the backup. A replay would end before them,
-// as it does for an idle cell. It only warns if the newest state is wanted, or that of another cluster.
-func (c *sessionRestore) checkShipped(wanted selection) error {
-	const lacking = "the cluster has not shipped all writes up to that moment: see `baton status`"
-	own := wanted.live.ClusterID
-	switch {
-	case !wanted.isBehind:
-	case c.source.at.isSet() && cmp.Or(c.source.fromCluster, own) == own:
-		return &baton.Error{
-			Code:    baton.CodeBadRequest,
-			Message: lacking + ". Name an earlier moment, or with --from-cell a cell whose backup works",
-		}
-	default:
-		fmt.Fprintln(c.con.Stderr, "warning: "+lacking)
-	}
-	return nil
 }
 
 // restoredSessionJSON is one line in the output of "session restore".
@@ -212,7 +176,7 @@ func (c *sessionRestore) verb() string {
 	return "restored"
 }
 
-func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON) {
+func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON, isPrefix bool) {
 	fmt.Fprintf(w, "%s %s", c.verb(), out.From)
 	if out.ID != out.From {
 		fmt.Fprintf(w, " as %s", out.ID)
@@ -230,51 +194,7 @@ func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON) {
 	if out.Secret != "" {
 		fmt.Fprintf(w, "secret %s\n", out.Secret)
 	}
-	if out.Undo != "" {
+	if out.Undo != "" && !isPrefix {
 		fmt.Fprintf(w, "to undo: %s\n", out.Undo)
 	}
-}
-
-func newSessionExportCmd(con *console) *cobra.Command {
-	var cluster clusterFlags
-	var source sourceFlags
-	var from string
-	cmd := &cobra.Command{
-		Use:   "export ID [--from SOURCE]",
-		Short: "Print a session's data as JSON",
-		Long: "Prints the keys, the items of all collections, and the inputs of alarms and tasks. It reads the running\n" +
-			"cluster, or with --from a backup.\n\n" + snapshotSourceHelp,
-		Example: "  baton session export cart-7 > cart-7.json\n  baton session export cart-7 --from sessions.snap",
-		Args:    cobra.ExactArgs(1),
-	}
-	cluster.addFlags(cmd)
-	cluster.setDefaultTimeout(snapshotTimeout)
-	source.addFlags(cmd.Flags())
-	source.addMomentFlags(cmd.Flags())
-	cmd.Flags().StringVar(&from, "from", "", "read this backup instead of the cluster")
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		if from == "" && source.at.isSet() {
-			return usageError{errors.New("--at needs the location of the backup in --from"), "baton session export"}
-		}
-		if from == "" {
-			return cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-				var consistent bool
-				err := untilInterrupted(ctx, func() (err error) { // a write to a pipe blocks until it is read
-					consistent, err = restore.ExportLive(ctx, con.Stdout, a, args[0])
-					return err
-				})
-				if err == nil && !consistent {
-					con.logf("the session has changed during the export; for the state of one moment, repeat it or use --from")
-				}
-				return err
-			})
-		}
-		extract, err := source.extractSessions(ctx, con, from, selection{name: args[0]})
-		if err != nil {
-			return err
-		}
-		defer extract.Close()
-		return untilInterrupted(ctx, func() error { return extract.Export(con.Stdout, extract.Sessions[0]) })
-	})
-	return cmd
 }

@@ -3,8 +3,13 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -24,6 +29,55 @@ type undo struct {
 	before admin.Status
 	// last holds the highest index to go back to, by cell.
 	last map[string]uint64
+	// ofPrefix is the one command that brings back all sessions of a prefix. It is empty for a single session and a dry run.
+	ofPrefix string
+}
+
+// markTagBytes is the size of the random tag of a restoreMark.
+const markTagBytes = 8
+
+// restoreMark names a restore of a prefix in the cluster's logs, in the form TAG,CELL=INDEX,…. It is known before the
+// first overwrite, so it stays valid however the restore ends. It is the value of --undo.
+type restoreMark struct {
+	tag   []byte            // see restore.Options.Tag
+	since map[string]uint64 // by cell, an index before the restore
+}
+
+func newRestoreMark(before admin.Status) restoreMark {
+	m := restoreMark{tag: make([]byte, markTagBytes), since: map[string]uint64{}}
+	rand.Read(m.tag)
+	for _, chain := range before.Backup.Chains {
+		m.since[chain.Cell] = chain.Index
+	}
+	return m
+}
+
+func (m *restoreMark) isSet() bool  { return m.tag != nil }
+func (m *restoreMark) Type() string { return "mark" }
+
+func (m *restoreMark) String() string {
+	parts := []string{hex.EncodeToString(m.tag)}
+	for _, cell := range slices.Sorted(maps.Keys(m.since)) {
+		parts = append(parts, fmt.Sprintf("%s=%d", cell, m.since[cell]))
+	}
+	return strings.Join(parts, ",")
+}
+
+func (m *restoreMark) Set(text string) error {
+	errInvalid := errors.New("want the value that the restore has printed, such as 3fa9c1d2e4b5a697,first=961377")
+	parts := strings.Split(text, ",")
+	tag, err := hex.DecodeString(parts[0])
+	if err != nil || len(tag) != markTagBytes || len(parts) == 1 {
+		return errInvalid
+	}
+	*m = restoreMark{tag: tag, since: map[string]uint64{}}
+	for _, part := range parts[1:] {
+		cell, index, _ := strings.Cut(part, "=")
+		if m.since[cell], err = strconv.ParseUint(index, 10, 64); err != nil {
+			return errInvalid
+		}
+	}
+	return nil
 }
 
 // prepareUndo returns nil if the command promises no way back. It fails unless the backup can restore the present state of
@@ -56,6 +110,12 @@ func (c *sessionRestore) prepareUndo(ctx context.Context, a *admin.Client, repla
 		if f := c.cluster.all.Lookup(name); f.Changed {
 			u.extra = append(u.extra, "--"+name, strings.Trim(f.Value.String(), "[]"))
 		}
+	}
+	if replaced.isPrefix && !c.options.DryRun {
+		mark := newRestoreMark(u.before)
+		c.options.Tag = mark.tag
+		u.ofPrefix = u.commandLine("--undo", mark.String())
+		c.con.logf("however this restore ends, this command undoes it: %s", u.ofPrefix)
 	}
 	return u, nil
 }
@@ -93,38 +153,43 @@ func (u *undo) rehearse(ctx context.Context, con *console, replaced selection) e
 	})
 }
 
-// command returns the command that brings a replaced session back, or "". It names the target and the cluster, because an
-// index means another state in another log. u may be nil.
+// command returns the command that brings a replaced session back, or "". u may be nil.
 func (u *undo) command(out restore.Outcome) string {
 	if u == nil || out.UndoIndex == 0 {
 		return ""
 	}
 	u.last[out.UndoCell] = max(u.last[out.UndoCell], out.UndoIndex)
-	args := []string{
-		"session",
-		"restore",
-		out.ID,
-		"--overwrite",
-		"--run-alarms-and-tasks",
-		"--at",
-		fmt.Sprint(out.UndoIndex),
-		"--from",
-		u.from,
-		"--from-cluster",
-		u.before.ClusterID,
+	if u.ofPrefix != "" {
+		return u.ofPrefix
 	}
+	args := []string{out.ID, "--overwrite", "--run-alarms-and-tasks", "--at", fmt.Sprint(out.UndoIndex)}
 	if out.UndoCell != "" {
 		args = append(args, "--from-cell", out.UndoCell)
 	}
+	return u.commandLine(args...)
+}
+
+// commandLine returns a restore with the given arguments. It names the target and the cluster, because an index means
+// another state in another log.
+func (u *undo) commandLine(args ...string) string {
+	args = slices.Concat([]string{"session", "restore"}, args, []string{"--from", u.from, "--from-cluster", u.before.ClusterID})
 	if u.source.endpoint != "" {
 		args = append(args, "--backup-endpoint", u.source.endpoint)
 	}
 	return commandLine(append(args, u.extra...)...)
 }
 
-// await waits until the backup has the sessions for which a command was printed, and warns if it does not get them. u may be nil.
-func (u *undo) await(ctx context.Context, con *console, a *admin.Client) {
+// finish follows a restore that has ended with the given error. It prints the command for a prefix, unless the restore has
+// certainly replaced nothing. Then it waits until the backup has the replaced sessions, and warns if the backup does not get
+// them. u may be nil.
+func (u *undo) finish(ctx context.Context, con *console, a *admin.Client, failure error) {
 	if u == nil {
+		return
+	}
+	if u.ofPrefix != "" && !con.global.json && (len(u.last) > 0 || failure != nil) {
+		fmt.Fprintf(con.Stdout, "to undo: %s\n", u.ofPrefix)
+	}
+	if ctx.Err() != nil {
 		return
 	}
 	for cell, index := range u.last {
@@ -139,4 +204,88 @@ func (u *undo) await(ctx context.Context, con *console, a *admin.Client) {
 			return
 		}
 	}
+}
+
+// runUndo brings back the sessions that the restore c.undone has replaced. If the backup may lack some of them, it brings
+// back the others, and then fails.
+func (c *sessionRestore) runUndo(ctx context.Context, a *admin.Client) error {
+	all := selection{isPrefix: true}
+	if err := c.locate(ctx, a); err != nil {
+		return err
+	}
+	if err := awaitShipped(ctx, c.con, a, momentFlag{}, &all); err != nil {
+		return err
+	}
+	if own := all.live.ClusterID; cmp.Or(c.source.fromCluster, own) != own {
+		return &baton.Error{Code: baton.CodeBadRequest, Message: fmt.Sprintf(
+			"that restore was made in cluster %s, but this is cluster %s: name the other one with --addr and --pki",
+			c.source.fromCluster,
+			own,
+		)}
+	}
+	c.source.fromCluster = all.live.ClusterID
+	backup, err := c.source.openArchive(ctx, c.from)
+	if err != nil {
+		return err
+	}
+	plan, doubt, err := c.undone.plan(backup, all)
+	if err != nil {
+		return err
+	}
+	extract, err := restore.ReadReplaced(c.undone.tag, func(watch func(*fsm.FSM)) error {
+		backup.prepare = watch
+		return backup.replayEach(ctx, c.con, plan, func(*archive.Reader, archive.Cut, *fsm.FSM) (bool, error) { return true, nil })
+	})
+	if err != nil {
+		return err
+	}
+	defer extract.Close()
+	first, err := extract.First()
+	if first != nil {
+		c.options.Overwrite, c.options.Timers = true, true
+		err = c.restoreAll(ctx, a, extract, all)
+	}
+	switch {
+	case err != nil:
+		return err
+	case doubt != "":
+		return &baton.Error{
+			Code:    baton.CodeBadRequest,
+			Message: "the undo is incomplete if the restore was still running at the end of what the backup has: " + doubt,
+		}
+	case first == nil:
+		return &baton.Error{Code: baton.CodeUnknownSession, Message: "that restore has replaced no session, so there is nothing to undo"}
+	}
+	return nil
+}
+
+// plan returns the cuts that have all entries since the mark. If the backup lacks some of these entries, doubt says why.
+func (m *restoreMark) plan(a *openedArchive, wanted selection) (plan archive.Plan, doubt string, err error) {
+	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: wanted.live.ClusterID}, time.Time{})
+	if err != nil {
+		return plan, "", err
+	}
+	if wanted.isBehind {
+		doubt = "the cluster has not shipped its newest writes: see `baton status`"
+	} else if err := checkEnds(cluster, wanted.live); err != nil {
+		doubt = err.Error()
+	}
+	// A cell that the mark lacks may have been added during the restore, so all its entries count.
+	cells := slices.AppendSeq(cluster.Cells(), maps.Keys(m.since))
+	slices.Sort(cells)
+	for _, cell := range slices.Compact(cells) {
+		cut, isWhole, err := cluster.CutThrough(cell, m.since[cell])
+		if err != nil {
+			return plan, "", err
+		}
+		// A new base may be ahead of the segments. That only looks like a gap, so the running cluster decides.
+		hasAllShipped := func(live admin.ChainStatus) bool {
+			return live.Name == cut.Chain.ID.String() && live.Index <= cut.Until.Index
+		}
+		if !isWhole && !slices.ContainsFunc(wanted.live.Backup.Chains, hasAllShipped) {
+			doubt = fmt.Sprintf("the backup of cell %s has a gap after index %d: see `baton snapshot list`", cell, cut.Until.Index)
+		}
+		plan.Cuts = append(plan.Cuts, cut)
+	}
+	return plan, doubt, nil
 }

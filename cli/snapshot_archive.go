@@ -64,6 +64,8 @@ type openedArchive struct {
 	clusters []*archive.Cluster
 	// readsOn is set if the caller of replayEach also reads the log after each cut, which then counts in the progress.
 	readsOn bool
+	// prepare, if set, is called by replayEach with each empty state before its replay.
+	prepare func(*fsm.FSM)
 }
 
 // openArchive returns the continuous backup at source. It returns nil if source is a file, or if source has no
@@ -136,6 +138,9 @@ func (a *openedArchive) replayEach(
 		}
 		reader.OnRead = newProgress(con).counter(total)
 		if err := reader.WithScratch(func(r *archive.Reader, state *fsm.FSM) error {
+			if a.prepare != nil {
+				a.prepare(state)
+			}
 			reached, err := r.Replay(ctx, cut, state)
 			if err == nil {
 				con.logf("reached %s, index %d of cell %s", archive.FormatTime(reached.Time), reached.Index, reached.Cell)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -34,8 +35,19 @@ func (w *world) extract(ctx context.Context, a *admin.Client, id string) *restor
 
 func restoreAs(ctx context.Context, a *admin.Client, x *restore.Extract, id string, o restore.Options) error {
 	o.Timeout = cmp.Or(o.Timeout, time.Minute)
-	_, err := restore.NewRestorer(x, a, o).Restore(ctx, x.Sessions[0], id)
+	s, err := x.First()
+	if err == nil {
+		_, err = restore.NewRestorer(x, a, o).Restore(ctx, s, id)
+	}
 	return err
+}
+
+func exportFirst(w io.Writer, x *restore.Extract) error {
+	s, err := x.First()
+	if err != nil {
+		return err
+	}
+	return x.Export(w, s)
 }
 
 // loadRestores overwrites a session with its states at the counts 1 and 2 in turn, and returns its id. The session is
@@ -183,7 +195,7 @@ func TestRestoreFollowsItsSlot(t *testing.T) {
 			var want, live, saved bytes.Buffer
 			again := s.extract(ctx, s.admin, id)
 			_, err := restore.ExportLive(ctx, &live, s.admin, id)
-			rig.Must(s.t, errors.Join(err, x.Export(&want, x.Sessions[0]), again.Export(&saved, again.Sessions[0])))
+			rig.Must(s.t, errors.Join(err, exportFirst(&want, x), exportFirst(&saved, again)))
 			lines := slices.DeleteFunc(
 				strings.Split(want.String(), "\n"),
 				func(line string) bool { return strings.Contains(line, `"kind":"timer"`) },

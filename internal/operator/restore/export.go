@@ -2,8 +2,10 @@ package restore
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -14,9 +16,33 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Export writes a session of the backup as one JSON object.
+// ExportAll writes each session as one line of JSON. A last line marks the export as complete, and has the number of
+// sessions, which ExportAll also returns.
+func (x *Extract) ExportAll(w io.Writer) (sessions int, err error) {
+	out := bufio.NewWriterSize(w, pageBytes)
+	for s, err := range x.Sessions() {
+		if err == nil {
+			err = x.export(beginDocument(out, s.ID, s.Identity, ""), s)
+		}
+		if err != nil {
+			return sessions, err
+		}
+		sessions++
+	}
+	fmt.Fprintf(out, "{\"complete\":true,\"sessions\":%d}\n", sessions)
+	return sessions, out.Flush()
+}
+
+// Export writes a session as ExportAll does, but with each value on a line of its own.
 func (x *Extract) Export(w io.Writer, s *Session) error {
-	doc := beginDocument(w, s.ID, s.Identity)
+	out := bufio.NewWriter(w)
+	if err := x.export(beginDocument(out, s.ID, s.Identity, "\n"), s); err != nil {
+		return err
+	}
+	return out.Flush()
+}
+
+func (x *Extract) export(doc *document, s *Session) error {
 	if err := x.eachPage(s, func(page *wire.RestorePage) error {
 		for _, c := range page.GetKeys() {
 			doc.add(datum{Kind: "key", Key: c.GetKey()}, c.GetValue())
@@ -31,7 +57,7 @@ func (x *Extract) Export(w io.Writer, s *Session) error {
 			}
 			doc.add(d, item.GetValue())
 		}
-		return doc.w.Flush()
+		return doc.err
 	}); err != nil {
 		return err
 	}
@@ -49,7 +75,7 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 	if err != nil {
 		return false, err
 	}
-	doc := beginDocument(w, id, info.Identity)
+	doc := beginDocument(bufio.NewWriter(w), id, info.Identity, "\n")
 	for _, k := range first.Keys {
 		doc.add(datum{Kind: "key", Key: k.Key}, k.Value)
 	}
@@ -78,48 +104,55 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 	case last.FirstEpoch != first.FirstEpoch:
 		return false, wire.Errorf(wire.Code_SESSION_CLOSED, "another session has got the id %q during the export: discard the output", id)
 	default:
-		return last.Index == first.Index, doc.end(last.Index == first.Index)
+		consistent = last.Index == first.Index
+		return consistent, cmp.Or(doc.end(consistent), doc.w.Flush())
 	}
 }
 
-// datum is one value of a session. Exactly one of JSON, Text and Base64 is set.
+// datum names one value of a session.
 type datum struct {
-	Kind       string          `json:"kind"`
-	Collection string          `json:"collection,omitempty"`
-	Key        string          `json:"key"`
-	JSON       json.RawMessage `json:"json,omitempty"`
-	Text       *string         `json:"text,omitempty"`
-	Base64     []byte          `json:"base64,omitempty"`
+	Kind       string `json:"kind"`
+	Collection string `json:"collection,omitempty"`
+	Key        string `json:"key"`
 }
 
-// document writes an export value by value. It is not valid JSON before its end.
+// document writes the export of a session value by value. It is not valid JSON before its end.
 type document struct {
-	w         *bufio.Writer // keeps its first error
+	w         *bufio.Writer
+	err       error  // the first error of w
+	lineBreak string // precedes each value
 	separator string
 }
 
-func beginDocument(w io.Writer, id, identity string) *document {
-	d := &document{w: bufio.NewWriter(w)}
-	fmt.Fprintf(d.w, `{"id":%s,"identity":%s,"data":[`, encodeJSON(id), encodeJSON(identity))
+func beginDocument(w *bufio.Writer, id, identity, lineBreak string) *document {
+	d := &document{w: w, lineBreak: lineBreak}
+	_, d.err = fmt.Fprintf(w, `{"id":%s,"identity":%s,"data":[`, encodeJSON(id), encodeJSON(identity))
 	return d
 }
 
 func (d *document) add(v datum, value []byte) {
-	switch {
-	case !utf8.Valid(value):
-		v.Base64 = value
-	case json.Valid(value):
-		v.JSON = value
-	default:
-		v.Text = new(string(value))
-	}
-	fmt.Fprintf(d.w, "%s\n%s", d.separator, encodeJSON(v))
+	names := bytes.TrimSuffix(encodeJSON(v), []byte("}"))
+	field, encoded := encodeValue(value)
+	_, d.err = fmt.Fprintf(d.w, `%s%s%s,"%s":%s}`, d.separator, d.lineBreak, names, field, encoded)
 	d.separator = ","
 }
 
 func (d *document) end(consistent bool) error {
-	fmt.Fprintf(d.w, "\n],\"consistent\":%t}\n", consistent)
-	return d.w.Flush()
+	_, d.err = fmt.Fprintf(d.w, "%s],\"consistent\":%t}\n", d.lineBreak, consistent)
+	return d.err
+}
+
+// encodeValue returns the field for a value, and that field's JSON. The value's exact bytes can be recovered from both.
+// So JSON is copied without a change, and counts as text if it would break the line, or if a parser would drop white
+// space around it.
+func encodeValue(value []byte) (field string, encoded []byte) {
+	switch {
+	case !utf8.Valid(value):
+		return "base64", encodeJSON(base64.StdEncoding.EncodeToString(value))
+	case json.Valid(value) && !bytes.ContainsAny(value, "\r\n") && len(bytes.TrimSpace(value)) == len(value):
+		return "json", value
+	}
+	return "text", encodeJSON(string(value))
 }
 
 func encodeJSON[T string | datum](v T) []byte {

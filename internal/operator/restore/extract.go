@@ -5,17 +5,13 @@
 package restore
 
 import (
-	"bufio"
+	"bytes"
 	"cmp"
-	"fmt"
 	"io"
-	"maps"
-	"os"
+	"iter"
 	"slices"
 	"time"
 
-	"filippo.io/age"
-	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/admin"
@@ -28,14 +24,13 @@ import (
 // pageBytes bounds the charge of a page that has more than one value. A page delays the writes that share its log entry.
 const pageBytes = 64 << 10
 
-// Extract holds some sessions of a backup. Their content is in an unlinked temporary file, encrypted with a key that
-// only this process has. It is safe for concurrent use.
+// Extract holds some sessions of a backup in a temporary file, so its memory does not grow with their number or size. It
+// is safe for concurrent use.
 type Extract struct {
-	Sessions []*Session // sorted by id
-
-	file        *os.File
-	pages       io.ReaderAt
-	revocations map[string][]savedRevocation // by session
+	spool       *spool
+	index       index
+	saved       map[int]*savedTime           // by file
+	revocations map[string][]savedRevocation // by session; at most wire.RevocationsMax of each cell
 }
 
 // Session describes a session of an Extract.
@@ -43,9 +38,8 @@ type Session struct {
 	admin.RestoreRequest // with the id, the sizes and the options
 	Keys, Items, Timers  int
 
-	departed     bool
-	saved        *savedTime
-	offset, size int64 // of its pages. Their timers have a DueUs in the backup's log time
+	saved *savedTime
+	pages span // their timers have a DueUs in the backup's log time
 }
 
 type savedRevocation struct {
@@ -87,54 +81,88 @@ func ReadCells(match func(id string) bool, feed func(readCell func(io.Reader) er
 	})
 }
 
+// ReadReplaced returns the sessions that were replaced by the Restorer with the given Options.Tag, each in its last state.
+// replay must replay the cells' logs, and pass each empty state to watch before that.
+func ReadReplaced(tag []byte, replay func(watch func(*fsm.FSM)) error) (*Extract, error) {
+	return collect(func(string) bool { return true }, func(c *collector) error {
+		readReplaced := func(r *state.Reader, end *wire.EndRestore) {
+			if bytes.HasPrefix(end.GetNonce(), tag) {
+				c.beginFile(int(r.Cells().ID()))
+				*c.saved = savedTime(r.ScanSession(end.GetSession(), c))
+				c.endSession()
+			}
+		}
+		return replay(func(empty *fsm.FSM) { empty.Store().BeforeRestore = readReplaced })
+	})
+}
+
 func collect(match func(id string) bool, read func(*collector) error) (*Extract, error) {
-	f, err := os.CreateTemp("", "baton-sessions-*")
+	file, err := newSpool()
 	if err != nil {
-		return nil, errTemporaryFile(err)
+		return nil, err
 	}
-	_ = os.Remove(f.Name()) // if it stays, nobody has its key
-	x := &Extract{file: f, revocations: map[string][]savedRevocation{}}
-	if err := x.fill(match, read); err != nil {
+	x := &Extract{spool: file, index: index{spool: file}, saved: map[int]*savedTime{}, revocations: map[string][]savedRevocation{}}
+	c := &collector{match: match, into: x}
+	err = read(c)
+	x.index.flush()
+	if err = cmp.Or(err, c.err, file.flush()); err != nil {
 		x.Close()
 		return nil, err
 	}
 	return x, nil
 }
 
-func errTemporaryFile(err error) error {
-	return fmt.Errorf("%w; set TMPDIR to a directory with room for the selected sessions", err)
+// Close frees the temporary file.
+func (x *Extract) Close() { x.spool.close() }
+
+// Sessions yields the sessions in the order of their ids. It ends after an error.
+func (x *Extract) Sessions() iter.Seq2[*Session, error] {
+	return func(yield func(*Session, error) bool) {
+		for copies, err := range x.index.groups() {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			e := currentCopy(copies)
+			if e == nil {
+				continue
+			}
+			e.saved, e.pages = x.saved[e.File], e.Pages
+			if !yield(&e.Session, nil) {
+				return
+			}
+		}
+	}
 }
 
-// Close frees the temporary file.
-func (x *Extract) Close() { _ = x.file.Close() }
+// First returns the session with the lowest id, or nil if there is no session.
+func (x *Extract) First() (*Session, error) {
+	for s, err := range x.Sessions() {
+		return s, err
+	}
+	return nil, nil
+}
 
-func (x *Extract) fill(match func(id string) bool, read func(*collector) error) error {
-	key, err := age.GenerateX25519Identity()
-	if err != nil {
-		return err
+// currentCopy chooses among the entries for one id, of which there are several during a handoff. Once the target has
+// imported the session, only the target's copy counts. It returns nil if the session has ended there.
+func currentCopy(copies []*indexEntry) *indexEntry {
+	if i := slices.IndexFunc(copies, func(e *indexEntry) bool { return e.Kind == importMark }); i >= 0 {
+		target := copies[i].File
+		copies = slices.DeleteFunc(copies, func(e *indexEntry) bool { return e.File != target || e.Kind == importMark })
 	}
-	c := &collector{match: match, sessions: map[string]*Session{}, revocations: x.revocations}
-	if err := (backup.PublicKeys{key.Recipient()}).Encrypt(x.file, func(w io.Writer) error {
-		c.out = w
-		return read(c)
-	}); err != nil {
-		return err
+	if len(copies) == 0 {
+		return nil
 	}
-	x.Sessions = slices.SortedFunc(maps.Values(c.sessions), func(a, b *Session) int { return cmp.Compare(a.ID, b.ID) })
-	size, err := x.file.Seek(0, io.SeekEnd)
-	if err == nil {
-		x.pages, _, err = age.DecryptReaderAt(x.file, size, key)
-	}
-	return err
+	return slices.MinFunc(copies, func(a, b *indexEntry) int { return cmp.Compare(a.Kind, b.Kind) })
 }
 
 // eachPage calls visit with the pages of a session, and returns its first error.
 func (x *Extract) eachPage(s *Session, visit func(*wire.RestorePage) error) error {
-	for r := bufio.NewReader(io.NewSectionReader(x.pages, s.offset, s.size)); ; {
+	for r := x.spool.open(s.pages); r.hasNext(); {
 		page := &wire.RestorePage{}
-		err := protodelim.UnmarshalFrom(r, page)
-		if err == io.EOF {
-			return nil
+		record, err := r.next()
+		if err == nil {
+			err = proto.Unmarshal(record, page)
 		}
 		if err == nil {
 			err = visit(page)
@@ -143,27 +171,33 @@ func (x *Extract) eachPage(s *Session, visit func(*wire.RestorePage) error) erro
 			return err
 		}
 	}
+	return nil
 }
 
 // collector cuts the matching sessions into pages. It implements state.SessionVisitor.
 type collector struct {
-	match       func(id string) bool
-	sessions    map[string]*Session
-	revocations map[string][]savedRevocation
-	files       backup.Set
-	out         io.Writer
-	written     int64
-	err         error // the first
+	match func(id string) bool
+	into  *Extract
+	files backup.Set
+	err   error // the first
 
-	saved       *savedTime         // of the present file; set at its end
-	current     *Session           // or nil
+	file        int                // the number of the present file
+	saved       *savedTime         // of that file; set at its end
+	current     *indexEntry        // or nil
 	collections []*wire.Collection // of current, from the present one on. Count is the number of items yet to come
 	page        *wire.RestorePage  // or nil
 	charge      int                // of page
 }
 
+func (c *collector) beginFile(number int) {
+	c.file = number
+	c.saved = cmp.Or(c.into.saved[number], &savedTime{})
+	c.into.saved[number] = c.saved
+}
+
 func (c *collector) readFile(file backup.Info, r io.Reader) error {
-	c.files, c.saved = append(c.files, file), &savedTime{}
+	c.beginFile(len(c.files))
+	c.files = append(c.files, file)
 	err := fsm.ReadRecords(r, func(next func() (*wire.SnapshotRecord, error)) error {
 		at, err := state.ScanSessions(next, c)
 		*c.saved = savedTime(at)
@@ -175,14 +209,18 @@ func (c *collector) readFile(file backup.Info, r io.Reader) error {
 
 func (c *collector) Session(s *state.Session, departed bool) bool {
 	c.endSession()
-	if other := c.sessions[s.ID]; !c.match(s.ID) || departed && other != nil && !other.departed {
+	if !c.match(s.ID) {
 		return false
 	}
-	c.current = &Session{departed: departed, saved: c.saved, offset: c.written, RestoreRequest: admin.RestoreRequest{
+	c.current = &indexEntry{File: c.file, Pages: span{From: c.into.spool.size}}
+	c.current.RestoreRequest = admin.RestoreRequest{
 		ID: s.ID, Bytes: uint64(s.Bytes()), ItemBytes: uint64(s.ItemBytes()), TTLUS: s.TTLUS, Shared: s.Shared, Disposable: s.Disposable,
 		Identity: s.Identity, Address: slices.Clone(s.Address), TokenName: s.Token, StateVersion: s.StateVersion,
-	}}
-	c.sessions[s.ID], c.collections = c.current, s.Collections()
+	}
+	if departed {
+		c.current.Kind = departedCopy
+	}
+	c.collections = s.Collections()
 	return true
 }
 
@@ -190,7 +228,18 @@ func (c *collector) endSession() {
 	if c.current != nil {
 		c.skipTo("")
 		c.flush()
-		c.current.size, c.current = c.written-c.current.offset, nil
+		c.current.Pages.To = c.into.spool.size
+		c.into.index.add(c.current)
+		c.current = nil
+	}
+}
+
+func (c *collector) Imported(id string) {
+	c.endSession()
+	if c.match(id) {
+		mark := &indexEntry{Kind: importMark, File: c.file}
+		mark.ID = id
+		c.into.index.add(mark)
 	}
 }
 
@@ -256,7 +305,7 @@ func (c *collector) failIncomplete(collection string) {
 
 func (c *collector) Revocation(v *wire.Revocation) {
 	if id := v.GetSession(); id != "" && c.match(id) {
-		c.revocations[id] = append(c.revocations[id], savedRevocation{v, c.saved})
+		c.into.revocations[id] = append(c.into.revocations[id], savedRevocation{v, c.saved})
 	}
 }
 
@@ -273,11 +322,9 @@ func (c *collector) reserve(charge int) {
 
 func (c *collector) flush() {
 	if c.page != nil && c.err == nil {
-		n, err := protodelim.MarshalTo(c.out, c.page)
-		c.written += int64(n)
-		if err != nil {
-			c.err = errTemporaryFile(err)
-		}
+		var record []byte
+		record, c.err = proto.Marshal(c.page)
+		c.into.spool.append(record)
 	}
 	c.page, c.charge = nil, 0
 }

@@ -76,14 +76,16 @@ func TestPagesOfABackup(t *testing.T) {
 	x, err := Read(bytes.NewReader(file), nil, all)
 	rig.Must(t, err)
 	defer x.Close()
-	rig.Must(t, x.eachPage(x.Sessions[0], func(page *wire.RestorePage) error {
+	s, err := x.First()
+	rig.Must(t, err)
+	rig.Must(t, x.eachPage(s, func(page *wire.RestorePage) error {
 		if len(want) == 0 || !proto.Equal(page, want[0]) {
 			t.Fatalf("unexpected page %.200v", page)
 		}
 		want = want[1:]
 		return nil
 	}))
-	if left := x.Sessions[0].saved.until(3*hourUS, began.Add(time.Hour)); len(want) > 0 || left != 2*hourUS {
+	if left := s.saved.until(3*hourUS, began.Add(time.Hour)); len(want) > 0 || left != 2*hourUS {
 		t.Errorf("%d pages are missing; an hour later the alarm is due in %d µs", len(want), left)
 	}
 	if _, err := Read(bytes.NewReader(file[:len(file)-1]), nil, all); wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {

@@ -35,6 +35,8 @@ type Options struct {
 	Timers    bool          // also restore alarms and tasks
 	Rate      uint64        // bytes a second; 0: RateDefault
 	Timeout   time.Duration // for which one request is retried
+	// Tag begins the nonce of each restored session, so that ReadReplaced finds these restores in the log. It may be empty.
+	Tag []byte
 }
 
 // Outcome describes a session that was restored or, in a dry run, would be.
@@ -76,6 +78,7 @@ func (r *Restorer) Restore(ctx context.Context, s *Session, id string) (Outcome,
 	req.ID, req.Nonce, req.Overwrite, req.DryRun = id, make([]byte, wire.IDBytes), r.options.Overwrite, r.options.DryRun
 	rand.Read(secret)
 	rand.Read(req.Nonce)
+	req.Nonce = slices.Concat(r.options.Tag, req.Nonce)
 	req.SecretHash = admin.HashSecret(secret)
 	for beginnings := 1; ; beginnings++ {
 		var ref admin.RestoreRef

@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/operator/restore"
+)
+
+func newExportCmd(con *console) *cobra.Command {
+	c := sessionSource{con: con, command: "baton export"}
+	var prefix nonEmpty
+	cmd := &cobra.Command{
+		Use:   "export [--prefix PREFIX] [--at MOMENT] [--from SOURCE]",
+		Short: "Print the sessions of a backup as JSON lines",
+		Long: "Prints one line for each session, in the order of their ids: its keys, the items of its collections, and the\n" +
+			"inputs of its alarms and tasks. An export is complete only if its last line is {\"complete\":true,…}.\n" +
+			"The whole backup is checked first, and the selected sessions are kept in TMPDIR, encrypted. A continuous\n" +
+			"backup is replayed there, in a private directory.\n\n" + snapshotSourceHelp,
+		Example: "  baton export --prefix cart: > carts.jsonl\n" +
+			"  baton export --from s3://backups/shop --at 2026-03-01T14:05:00Z --backup-key-file backup.key > all.jsonl",
+		Args: cobra.NoArgs,
+	}
+	c.addFlags(cmd, "read this backup, and ask no cluster (default: the target of the cluster's backup policy)")
+	cmd.Flags().Var(&prefix, "prefix", "only the sessions whose ids begin with this")
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+		extract, err := c.extractToExport(ctx, selection{name: string(prefix), isPrefix: true})
+		if err != nil {
+			return err
+		}
+		defer extract.Close()
+		var sessions int
+		err = untilInterrupted(ctx, func() (err error) { // a write to a pipe blocks until it is read
+			sessions, err = extract.ExportAll(con.Stdout)
+			return err
+		})
+		if err != nil {
+			return printedError{err} // an error object would continue an unfinished line
+		}
+		con.logf("exported %d sessions", sessions)
+		return nil
+	})
+	return cmd
+}
+
+func newSessionExportCmd(con *console) *cobra.Command {
+	c := sessionSource{con: con, command: "baton session export"}
+	cmd := &cobra.Command{
+		Use:   "export ID [--at MOMENT] [--from SOURCE]",
+		Short: "Print a session's data as JSON",
+		Long: "Prints the same object as \"baton export\", with each value on a line of its own. It reads the running\n" +
+			"cluster, or with --at or --from a backup.\n\n" + snapshotSourceHelp,
+		Example: "  baton session export cart-7 > cart-7.json\n  baton session export cart-7 --from sessions.snap",
+		Args:    cobra.ExactArgs(1),
+	}
+	c.addFlags(cmd, "read this backup, and ask no cluster (default with --at: the target of the cluster's backup policy)")
+	c.cluster.setDefaultTimeout(snapshotTimeout)
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if c.from == "" && !c.source.at.isSet() {
+			return c.cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return exportLive(ctx, con, a, args[0]) })
+		}
+		wanted := selection{name: args[0]}
+		extract, err := c.extractToExport(ctx, wanted)
+		if err != nil {
+			return err
+		}
+		defer extract.Close()
+		s, err := requireSession(extract, wanted)
+		if err != nil {
+			return err
+		}
+		return untilInterrupted(ctx, func() error { return extract.Export(con.Stdout, s) })
+	})
+	return cmd
+}
+
+// extractToExport reads the selected sessions. It needs the running cluster only if --from is not set.
+func (c *sessionSource) extractToExport(ctx context.Context, wanted selection) (*restore.Extract, error) {
+	if c.from != "" {
+		wanted.cell = c.cell
+		return c.source.extractSessions(ctx, c.con, c.from, wanted)
+	}
+	a, err := c.cluster.dialAdmin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer a.Close()
+	wanted.needsNewest = !c.source.at.isSet()
+	return c.extractLive(ctx, a, wanted)
+}
+
+func exportLive(ctx context.Context, con *console, a *admin.Client, id string) error {
+	var consistent bool
+	err := untilInterrupted(ctx, func() (err error) {
+		consistent, err = restore.ExportLive(ctx, con.Stdout, a, id)
+		return err
+	})
+	if err == nil && !consistent {
+		con.logf("the session has changed during the export; for the state of one moment, repeat it or use --at")
+	}
+	return err
+}
