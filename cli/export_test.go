@@ -236,8 +236,9 @@ func TestSizeReportKeepsTheLargestTypes(t *testing.T) {
 
 var peakMemory = regexp.MustCompile(`VmHWM:\s*(\d+) kB`)
 
-// TestExportOfManySessions compares an export of 100,000 sessions with what their clients have written. One more session is
-// larger than the memory that the command may use for a file. A continuous backup also needs the buffers of its replay.
+// TestExportOfManySessions compares an export of 100,000 sessions with what their clients have written. One more
+// session is larger than the memory that the command may use for a file. A continuous backup also needs the buffers of
+// its replay.
 func TestExportOfManySessions(t *testing.T) {
 	if os.Getenv("TEST_EXPORT") == "" {
 		t.Skip("takes minutes: make test-export")

@@ -54,7 +54,8 @@ func (s selection) mayMatchBeyond(state *fsm.FSM) bool {
 	return s.isPrefix || !state.Store().HasSession(s.name)
 }
 
-// sessionSource holds the flags of the commands that take sessions from a backup, by default from the running cluster's own.
+// sessionSource holds the flags of the commands that take sessions from a backup, by default from the running cluster's
+// own.
 type sessionSource struct {
 	con        *console
 	command    string // for usage errors
@@ -100,8 +101,8 @@ func (c *sessionSource) locate(ctx context.Context, a *admin.Client) (err error)
 	return nil
 }
 
-// extractLive reads the selected sessions. If the source is a continuous backup, it first waits until the running cluster
-// has shipped the moment.
+// extractLive reads the selected sessions. If the source is a continuous backup, it first waits until the running
+// cluster has shipped the moment.
 func (c *sessionSource) extractLive(ctx context.Context, a *admin.Client, wanted selection) (*restore.Extract, error) {
 	if err := c.locate(ctx, a); err != nil {
 		return nil, err
@@ -119,8 +120,9 @@ func (c *sessionSource) extractLive(ctx context.Context, a *admin.Client, wanted
 	return c.source.extractSessions(ctx, c.con, c.from, wanted)
 }
 
-// checkShipped refuses a moment of the running cluster whose writes are not all in the backup. A replay would end before them,
-// as it does for an idle cell. It only warns if any recent state will do, or if that of another cluster is wanted.
+// checkShipped refuses a moment of the running cluster whose writes are not all in the backup. A replay would end
+// before them, as it does for an idle cell. It only warns if any recent state will do, or if that of another cluster is
+// wanted.
 func (c *sessionSource) checkShipped(wanted selection) error {
 	const lacking = "the cluster has not shipped all writes up to that moment: see `baton status`"
 	own := wanted.live.ClusterID

@@ -17,7 +17,8 @@ const (
 	largestListed, largestListedMax = 10, 1000
 	// typesListed bounds the types that are reported by name, because clients may choose their ids.
 	typesListed = 100
-	// sizesPage is the number of sessions in one request. It is small, because a node applies no entry while it reads a page.
+	// sizesPage is the number of sessions in one request. It is small, because a node applies no entry while it reads a
+	// page.
 	sizesPage = 250
 )
 
@@ -54,8 +55,8 @@ func newSizeReport(largestMax int) *sizeReport {
 	return &sizeReport{Types: []typeSize{}, Largest: []admin.SessionInfo{}, largestMax: largestMax}
 }
 
-// add counts a session. Sessions must come in the order of their ids, in which no type interrupts another. So the sum of a
-// type is final when the next type begins, and small types can be dropped without error.
+// add counts a session. Sessions must come in the order of their ids, in which no type interrupts another. So the sum
+// of a type is final when the next type begins, and small types can be dropped without error.
 func (r *sizeReport) add(s admin.SessionInfo) {
 	size := sizeSum{1, s.Bytes}
 	r.Total.add(size)
@@ -90,8 +91,8 @@ func insertByBytes[T any](list []T, v T, bytes func(T) uint64) []T {
 	return slices.Insert(list, sort.Search(len(list), func(i int) bool { return bytes(list[i]) < bytes(v) }), v)
 }
 
-// listSizes prints the sizes of the sessions that match f, and the f.Limit largest of them. It asks for one page at a time,
-// so no node keeps any state for it.
+// listSizes prints the sizes of the sessions that match f, and the f.Limit largest of them. It asks for one page at a
+// time, so no node keeps any state for it.
 func listSizes(ctx context.Context, con *console, a *admin.Client, timeout time.Duration, f admin.SessionFilter) error {
 	report, logged := newSizeReport(f.Limit), time.Now()
 	f.Limit = sizesPage

@@ -29,7 +29,8 @@ type undo struct {
 	before admin.Status
 	// last holds the highest index to go back to, by cell.
 	last map[string]uint64
-	// ofPrefix is the one command that brings back all sessions of a prefix. It is empty for a single session and a dry run.
+	// ofPrefix is the one command that brings back all sessions of a prefix. It is empty for a single session and a dry
+	// run.
 	ofPrefix string
 }
 
@@ -179,9 +180,9 @@ func (u *undo) commandLine(args ...string) string {
 	return commandLine(append(args, u.extra...)...)
 }
 
-// finish follows a restore that has ended with the given error. It prints the command for a prefix, unless the restore has
-// certainly replaced nothing. Then it waits until the backup has the replaced sessions, and warns if the backup does not get
-// them. u may be nil.
+// finish follows a restore that has ended with the given error. It prints the command for a prefix, unless the restore
+// has certainly replaced nothing. Then it waits until the backup has the replaced sessions, and warns if the backup
+// does not get them. u may be nil.
 func (u *undo) finish(ctx context.Context, con *console, a *admin.Client, failure error) {
 	if u == nil {
 		return
@@ -206,8 +207,8 @@ func (u *undo) finish(ctx context.Context, con *console, a *admin.Client, failur
 	}
 }
 
-// runUndo brings back the sessions that the restore c.undone has replaced. If the backup may lack some of them, it brings
-// back the others, and then fails.
+// runUndo brings back the sessions that the restore c.undone has replaced. If the backup may lack some of them, it
+// brings back the others, and then fails.
 func (c *sessionRestore) runUndo(ctx context.Context, a *admin.Client) error {
 	all := selection{isPrefix: true}
 	if err := c.locate(ctx, a); err != nil {
@@ -259,7 +260,8 @@ func (c *sessionRestore) runUndo(ctx context.Context, a *admin.Client) error {
 	return nil
 }
 
-// plan returns the cuts that have all entries since the mark. If the backup lacks some of these entries, doubt says why.
+// plan returns the cuts that have all entries since the mark. If the backup lacks some of these entries, doubt says
+// why.
 func (m *restoreMark) plan(a *openedArchive, wanted selection) (plan archive.Plan, doubt string, err error) {
 	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: wanted.live.ClusterID}, time.Time{})
 	if err != nil {

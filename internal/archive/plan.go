@@ -82,8 +82,8 @@ func (c *Cluster) PlanCell(cell string, at Moment) (Plan, error) {
 }
 
 // CutThrough returns a cut that begins at or before an index of a cell, and has all later entries up to the first gap.
-// isWhole is set if there is no such gap. The index 0 stands for the cell's oldest base. It fails with BAD_REQUEST if the
-// index is outside the archive.
+// isWhole is set if there is no such gap. The index 0 stands for the cell's oldest base. It fails with BAD_REQUEST if
+// the index is outside the archive.
 func (c *Cluster) CutThrough(cell string, index uint64) (cut Cut, isWhole bool, err error) {
 	h := c.historyOf(cell)
 	for i, v := range slices.Backward(h.intervals) {

@@ -24,8 +24,8 @@ import (
 // pageBytes bounds the charge of a page that has more than one value. A page delays the writes that share its log entry.
 const pageBytes = 64 << 10
 
-// Extract holds some sessions of a backup in a temporary file, so its memory does not grow with their number or size. It
-// is safe for concurrent use.
+// Extract holds some sessions of a backup in a temporary file, so its memory does not grow with their number or size.
+// It is safe for concurrent use.
 type Extract struct {
 	spool       *spool
 	index       index
@@ -81,8 +81,8 @@ func ReadCells(match func(id string) bool, feed func(readCell func(io.Reader) er
 	})
 }
 
-// ReadReplaced returns the sessions that were replaced by the Restorer with the given Options.Tag, each in its last state.
-// replay must replay the cells' logs, and pass each empty state to watch before that.
+// ReadReplaced returns the sessions that were replaced by the Restorer with the given Options.Tag, each in its last
+// state. replay must replay the cells' logs, and pass each empty state to watch before that.
 func ReadReplaced(tag []byte, replay func(watch func(*fsm.FSM)) error) (*Extract, error) {
 	return collect(func(string) bool { return true }, func(c *collector) error {
 		readReplaced := func(r *state.Reader, end *wire.EndRestore) {

@@ -35,7 +35,8 @@ type Options struct {
 	Timers    bool          // also restore alarms and tasks
 	Rate      uint64        // bytes a second; 0: RateDefault
 	Timeout   time.Duration // for which one request is retried
-	// Tag begins the nonce of each restored session, so that ReadReplaced finds these restores in the log. It may be empty.
+	// Tag begins the nonce of each restored session, so that ReadReplaced finds these restores in the log. It may be
+	// empty.
 	Tag []byte
 }
 
