@@ -65,7 +65,7 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 	f.BoolVar(&c.options.DryRun, "dry-run", false, "only check, and print what would be restored")
 	f.BoolVar(&c.options.Overwrite, "overwrite", false, "replace a session that exists: its present state is deleted")
 	f.BoolVar(&c.noUndo, "no-undo", false, "with --overwrite: go on even if the continuous backup could not bring the present session back")
-	f.Var(&c.undone, "undo", "bring back what a restore of a prefix has replaced; that restore has printed the value")
+	f.Var(&c.undone, "undo", "bring back what a restore has replaced; that restore has printed the value")
 	f.BoolVar(
 		&c.options.Timers,
 		"run-alarms-and-tasks",
@@ -147,7 +147,7 @@ func (c *sessionRestore) restoreAll(ctx context.Context, a *admin.Client, extrac
 		case err == nil:
 			restored, bytes = restored+1, bytes+out.Bytes
 			line := restoredSessionJSON{out, undo.command(out)}
-			c.con.print(line, func(w io.Writer) { c.printOutcome(w, line, isPrefix) })
+			c.con.print(line, func(w io.Writer) { c.printOutcome(w, line) })
 		case isPrefix && baton.CodeOf(err) == baton.CodeSessionExists && !c.options.Overwrite:
 			c.con.logf("skipped %s, which exists", id)
 		case isPrefix && exitCode(err) == exitRefused && !isTransient(err):
@@ -176,7 +176,7 @@ func (c *sessionRestore) verb() string {
 	return "restored"
 }
 
-func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON, isPrefix bool) {
+func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON) {
 	fmt.Fprintf(w, "%s %s", c.verb(), out.From)
 	if out.ID != out.From {
 		fmt.Fprintf(w, " as %s", out.ID)
@@ -193,8 +193,5 @@ func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON, isPr
 	fmt.Fprintln(w)
 	if out.Secret != "" {
 		fmt.Fprintf(w, "secret %s\n", out.Secret)
-	}
-	if out.Undo != "" && !isPrefix {
-		fmt.Fprintf(w, "to undo: %s\n", out.Undo)
 	}
 }

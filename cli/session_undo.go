@@ -29,15 +29,14 @@ type undo struct {
 	before admin.Status
 	// last holds the highest index to go back to, by cell.
 	last map[string]uint64
-	// ofPrefix is the one command that brings back all sessions of a prefix. It is empty for a single session and a dry
-	// run.
-	ofPrefix string
+	// printed is the one command that brings back all replaced sessions. It is empty for a dry run.
+	printed string
 }
 
 // markTagBytes is the size of the random tag of a restoreMark.
 const markTagBytes = 8
 
-// restoreMark names a restore of a prefix in the cluster's logs, in the form TAG,CELL=INDEX,…. It is known before the
+// restoreMark names a restore in the cluster's logs, in the form TAG,CELL=INDEX,…. It is known before the
 // first overwrite, so it stays valid however the restore ends. It is the value of --undo.
 type restoreMark struct {
 	tag   []byte            // see restore.Options.Tag
@@ -112,11 +111,11 @@ func (c *sessionRestore) prepareUndo(ctx context.Context, a *admin.Client, repla
 			u.extra = append(u.extra, "--"+name, strings.Trim(f.Value.String(), "[]"))
 		}
 	}
-	if replaced.isPrefix && !c.options.DryRun {
+	if !c.options.DryRun {
 		mark := newRestoreMark(u.before)
 		c.options.Tag = mark.tag
-		u.ofPrefix = u.commandLine("--undo", mark.String())
-		c.con.logf("however this restore ends, this command undoes it: %s", u.ofPrefix)
+		u.printed = u.commandLine("--undo", mark.String())
+		c.con.logf("however this restore ends, this command undoes it: %s", u.printed)
 	}
 	return u, nil
 }
@@ -160,14 +159,7 @@ func (u *undo) command(out restore.Outcome) string {
 		return ""
 	}
 	u.last[out.UndoCell] = max(u.last[out.UndoCell], out.UndoIndex)
-	if u.ofPrefix != "" {
-		return u.ofPrefix
-	}
-	args := []string{out.ID, "--overwrite", "--run-alarms-and-tasks", "--at", fmt.Sprint(out.UndoIndex)}
-	if out.UndoCell != "" {
-		args = append(args, "--from-cell", out.UndoCell)
-	}
-	return u.commandLine(args...)
+	return u.printed
 }
 
 // commandLine returns a restore with the given arguments. It names the target and the cluster, because an index means
@@ -180,15 +172,15 @@ func (u *undo) commandLine(args ...string) string {
 	return commandLine(append(args, u.extra...)...)
 }
 
-// finish follows a restore that has ended with the given error. It prints the command for a prefix, unless the restore
+// finish follows a restore that has ended with the given error. It prints the command to undo, unless the restore
 // has certainly replaced nothing. Then it waits until the backup has the replaced sessions, and warns if the backup
 // does not get them. u may be nil.
 func (u *undo) finish(ctx context.Context, con *console, a *admin.Client, failure error) {
 	if u == nil {
 		return
 	}
-	if u.ofPrefix != "" && !con.global.json && (len(u.last) > 0 || failure != nil) {
-		fmt.Fprintf(con.Stdout, "to undo: %s\n", u.ofPrefix)
+	if u.printed != "" && !con.global.json && (len(u.last) > 0 || failure != nil) {
+		fmt.Fprintf(con.Stdout, "to undo: %s\n", u.printed)
 	}
 	if ctx.Err() != nil {
 		return

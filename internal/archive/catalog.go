@@ -104,7 +104,8 @@ func Former(chains []*Chain) []*Chain {
 func (c *Cluster) formerChains(chains []*Chain) []*Chain {
 	plan, err := c.PlanAll(Moment{})
 	return slices.DeleteFunc(slices.Clone(chains), func(chain *Chain) bool {
-		switch cut, found := plan.Find(chain.ID.Cell); {
+		cut, found := plan.Find(chain.ID.Cell)
+		switch {
 		case LineageOf(chain.ID.Cluster) != LineageOf(c.ID):
 			return true
 		case chain.ID.Cluster != c.ID: // it may be the original, of which c is only a copy

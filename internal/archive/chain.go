@@ -54,7 +54,8 @@ func groupFiles(files []File, copies ...ManifestCopy) []*Chain {
 		return chains[id]
 	}
 	for _, f := range files {
-		switch c := chainOf(f.Chain); {
+		c := chainOf(f.Chain)
+		switch {
 		case f.IsCut():
 			c.Cut = append(c.Cut, f)
 		case f.IsBase():
