@@ -75,11 +75,18 @@ func TestArchiveOutlastsClocksAndLosses(t *testing.T) {
 	}
 }
 
+// write changes a random session. Unlike bump it sets no alarm, which would run early when all clocks step ahead.
+func (a *faultyArchive) write() {
+	node := a.machines[a.rng.IntN(machinesCount)].running()
+	_, err := node.Call(a.c.within(patience), a.sessions[a.rng.IntN(len(a.sessions))], "count up", nil)
+	rig.Must(a.t, err)
+}
+
 // work writes for some time, and notes the cluster's state now and then.
 func (a *faultyArchive) work(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		for range 3 {
-			a.bump(a.rng.IntN(100))
+			a.write()
 			time.Sleep(time.Duration(a.rng.Int64N(int64(time.Second))))
 		}
 		var file bytes.Buffer
@@ -192,7 +199,7 @@ func (a *faultyArchive) checkSamples() {
 }
 
 func (a *faultyArchive) checkNewest() {
-	a.bump(0)
+	a.write()
 	time.Sleep(4 * time.Second) // two intervals
 	last := a.samples[len(a.samples)-1]
 	if state := a.restore(a.listClusters(), archive.Moment{}); state == nil || state.Store().Index() < last.index {
