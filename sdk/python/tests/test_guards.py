@@ -534,6 +534,23 @@ async def test_rejected_tool_does_not_run_after_a_deploy_has_removed_its_approva
     assert (await app.run(), paid) == (None, [])
 
 
+async def test_tool_that_need_not_ask_again_runs_once():
+    connected = []
+    paid = []
+
+    def pay():
+        if not connected:
+            interrupt("connect your bank")
+        paid.append(1)
+
+    app = App(create_agent(calling("pay"), [tool("pay", description="-")(pay)]))
+    await app.say("go")
+    connected.append(1)
+    [question] = (await app.status())["questions"]
+    await app.answer(question["id"], "done")
+    assert (await app.run(), paid) == (None, [1])
+
+
 async def test_new_input_keeps_no_result_of_a_tool_without_its_update():
     def add():
         return Command(update={"cart": ["tea"], "messages": [ToolMessage("added", tool_call_id="call_0")]})

@@ -113,6 +113,31 @@ async def test_call_that_would_lose_a_field_is_refused(change):
     assert session.items(raw) == {"k": ORDER}
 
 
+@pytest.mark.parametrize("stored", [ORDER, {"kind": "refunded"}])
+async def test_set_checks_the_item_that_it_has_not_read(stored):
+    old, session = await roll_back()
+
+    async def seed(tx):
+        raw.set(tx, "k", stored)
+
+    async def replace(tx):
+        old.orders.set(tx, "new", old.Paid())
+        old.orders.set(tx, "k", old.Paid())
+        await old.orders.size(tx)
+
+    async def replace_on_purpose(tx):
+        old.orders.delete(tx, "k")
+        await replace(tx)
+
+    await old.call(session, seed)
+    with pytest.raises(baton.InvalidRequestError, match="would lose data of another version.*delete it first"):
+        await old.call(session, replace)
+    assert session.items(raw) == {"k": stored}
+    await old.call(session, replace_on_purpose)
+    await old.call(session, replace)
+    assert session.items(raw)["k"] == {"cents": 0, "kind": "paid"}
+
+
 async def test_older_app_edits_moves_deletes_unread_and_closes():
     old, session = await roll_back()
 

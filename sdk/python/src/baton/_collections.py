@@ -3,7 +3,7 @@
 import base64
 import functools
 import operator
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeVar, cast, overload
 
 from ._codec import Codec
@@ -12,7 +12,7 @@ from ._errors import InvalidTypeError, InvalidValueError
 from ._handlers import Async
 from ._json import encode_plain
 from ._protocol import Message, check_name
-from ._unknown import Ledger
+from ._unknown import LOSS, Ledger
 
 K = TypeVar("K")
 T = TypeVar("T")
@@ -59,7 +59,9 @@ class Collection(Generic[K, T]):
     @_awaited
     async def get(self, source: Reader, key: K) -> T | None:
         """Returns the item with a number or key, or None."""
-        return next(iter((await self._select(source, {self._place: self._check(key)})).items.values()), None)
+        page = await self._select(source, {self._place: self._check(key)})
+        self._note_known(source, [key])
+        return next(iter(page.items.values()), None)
 
     @_awaited
     async def size(self, source: Reader) -> int:
@@ -67,8 +69,16 @@ class Collection(Generic[K, T]):
         return int((await source._read({self._kind: self.name})).get("count", 0))
 
     def set(self, tx: Tx[Any], key: K, value: T) -> None:
-        """Sets an item of up to 1008 KiB. If a list does not have the number, the request fails with `bad_key`."""
-        self._edit(tx, "set", {self._place: self._check(key)}, self._encode(tx, key, value))
+        """Sets an item of up to 1008 KiB. If a list does not have the number, the request fails with `bad_key`.
+
+        It fails with `bad_payload` if the item that it replaces has data of another version of the app.
+        """
+        place = {self._place: self._check(key)}
+        text = self._encode(tx, key, value)
+        if self._codec and self._codec.schema.drops_fields and (self.name, key) not in tx._known_items:
+            tx._read_replaced({self._kind: self.name, **place}, self._check_understood)
+        self._note_known(tx, [key])
+        self._edit(tx, "set", place, text)
 
     def clear(self, tx: Tx[Any]) -> None:
         """Removes all items, however many there are. A list's next number is 1."""
@@ -81,6 +91,21 @@ class Collection(Generic[K, T]):
 
     def _edit(self, tx: Tx[Any], op: str, fields: Message, value: bytes = b"") -> None:
         _transaction(tx)._edit(b"%b%b}" % (encode_plain({"op": op, self._kind: self.name, **fields})[:-1], value))
+
+    def _note_known(self, source: Reader, keys: Iterable[K]) -> None:
+        if isinstance(source, Tx):
+            source._known_items.update((self.name, key) for key in keys)
+
+    def _check_understood(self, item: Message) -> None:
+        ledger = Ledger()
+        try:
+            self._decode(item, ledger)
+        except ValueError:
+            is_understood = False
+        else:
+            is_understood = not ledger
+        if not is_understood:
+            raise InvalidValueError(f"{self.name}: {LOSS}. To replace an item of a map anyway, delete it first")
 
     def _note_removal(self, tx: Tx[Any], is_removed: Callable[[Any], bool]) -> None:
         if tx._ledger:
@@ -102,6 +127,7 @@ class Collection(Generic[K, T]):
     async def _select(self, source: Reader, fields: Message) -> Page[K, T]:
         page = await source._read({self._kind: self.name, **fields, **({} if self._codec else {"bytes": True})})
         items = {item[self._place]: self._decode(item, source._ledger) for item in page.get("items", ())}
+        self._note_known(source, items)
         return Page(items, page.get("more", False))
 
     async def _read_page(self, source: Reader, limit: int, **fields: object) -> Page[K, T]:
@@ -132,6 +158,7 @@ class List(Collection[int, T]):
         numbers = _transaction(tx)._last_numbers()
         number = numbers.get(self.name, 0) + 1
         self._edit(tx, "append", {}, self._encode(tx, number, value))
+        self._note_known(tx, [number])
         numbers[self.name] = number
         return number
 

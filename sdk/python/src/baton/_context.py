@@ -1,5 +1,6 @@
 """What handlers get: View, Tx, Task and Login."""
 
+import asyncio
 import json
 import math
 from collections.abc import Callable, Mapping
@@ -9,14 +10,14 @@ from typing import Any, Generic, Literal, TypeVar, overload
 
 from ._codec import Codec, dump_input
 from ._errors import InvalidValueError
-from ._exchange import Exchange
+from ._exchange import Exchange, check_response
 from ._handlers import OMITTED, Async, Definition, Function, handler_of
 from ._json import encode_plain
 from ._protocol import AppError, Caller, Member, Message, check_name, identity_of, member_of
 from ._public import encode_public
 from ._shape import Draft
 from ._state import Changes, State, to_state
-from ._unknown import Ledger
+from ._unknown import Ledger, Source
 
 S = TypeVar("S", covariant=True)
 I = TypeVar("I")
@@ -168,12 +169,16 @@ class Tx(View[S]):
     Values are encoded at once, so later changes to them have no effect.
     """
 
-    __slots__ = ("_draft", "_ledger", "_effects", "_edit_bytes", "_closes")
+    __slots__ = ("_draft", "_ledger", "_known_items", "_replaced", "_effects", "_edit_bytes", "_closes")
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
         self._draft: Draft[S] | None = None
         self._ledger: Ledger = Ledger()
+        #: The items that the run has read or written.
+        self._known_items: set[Source] = set()
+        #: The reads of the other items that it has replaced, each with the function that checks the item.
+        self._replaced: list[tuple[asyncio.Future[Message], Callable[[Message], None]]] = []
         self._effects: dict[bytes, list[bytes]] = {}  # by the field of the result
         self._edit_bytes = 0
         self._closes = False
@@ -342,11 +347,24 @@ class Tx(View[S]):
         return numbers
 
     async def _read(self, selection: Message) -> Message:
+        return check_response(await self._send_read(selection))
+
+    def _read_replaced(self, selection: Message, check: Callable[[Message], None]) -> None:
+        """Reads an item that is about to be replaced. The transaction fails if `check` raises for that item."""
+        self._replaced.append((self._send_read(selection), check))
+
+    async def _check_replaced(self) -> None:
+        for response, check in self._replaced:
+            page = check_response(await response)
+            if page.get("items") and not self._closes:
+                check(page["items"][0])
+
+    def _send_read(self, selection: Message) -> asyncio.Future[Message]:
         fields = b'"select":' + encode_plain(selection)
         self._exchange.check_open()
         if edits := self._effects.pop(b"edits", None):
             fields += b',"edits":[%b]' % b",".join(edits)
-        return await self._exchange.ask(b"read", fields)
+        return self._exchange.send_request(b"read", fields)
 
     def _finish_state(self) -> tuple[Changes, State | None]:
         return self._draft.finish(self._ledger) if self._draft else ({}, None)

@@ -54,13 +54,14 @@ class Exchange:
 
     async def ask(self, type: bytes, fields: bytes) -> Message:
         """Sends a message with some further JSON members, and returns the response. Raises its error as an AppError."""
+        return check_response(await self.send_request(type, fields))
+
+    def send_request(self, type: bytes, fields: bytes) -> asyncio.Future[Message]:
+        """Is ask for a caller that cannot wait. Pass the response to check_response."""
         if self.cancelled:
             raise asyncio.CancelledError
         self.check_open()
-        response = await self._enqueue(b'{"type":"%b","id":%d,%b}' % (type, self.id, fields))
-        if error := response.get("error"):
-            raise AppError(error["code"], error["message"])
-        return response
+        return self._enqueue(b'{"type":"%b","id":%d,%b}' % (type, self.id, fields))
 
     async def drain(self) -> None:
         """Returns when each request has its response."""
@@ -87,3 +88,10 @@ class Exchange:
         if len(self._waiting) == 1:
             self._send(request)
         return future
+
+
+def check_response(response: Message) -> Message:
+    """Returns a node's response, or raises its error as an AppError."""
+    if error := response.get("error"):
+        raise AppError(error["code"], error["message"])
+    return response

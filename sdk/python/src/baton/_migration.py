@@ -1,6 +1,7 @@
 """The transaction of a session type's `migrate`."""
 
 import json
+from collections.abc import Callable
 from typing import Any
 
 from ._codec import Codec
@@ -35,6 +36,9 @@ class Migration(Tx[dict[str, Any]]):
     def state(self) -> dict[str, Any]:
         self._exchange.check_open()
         return self._fields
+
+    def _read_replaced(self, selection: Message, check: Callable[[Message], None]) -> None:
+        pass
 
     def _finish_state(self) -> tuple[Changes, State | None]:
         """Raises ValueError unless the fields are JSON that the type's class can read. Otherwise no handler could run again."""

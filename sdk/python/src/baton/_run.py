@@ -34,6 +34,8 @@ async def run_handler(
     else:
         await _run_without_reply(definition, run, tx)
         exchange.check_awaited()
+    if tx and tx._replaced:
+        await tx._check_replaced()
     effects, state = tx._finish() if tx else (b"", None)
     return b'{"type":"result","id":%d%b%b}' % (exchange.id, fields, effects), state
 

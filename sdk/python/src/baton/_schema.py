@@ -44,6 +44,8 @@ class Schema:
         self._hidden: set[str] = set()
         #: Pydantic's dump may lack something: the type has an excluded field, or a serializer such as that of a secret.
         self.may_hide = False
+        #: The type has a model, a dataclass or a TypedDict that does not keep the fields which it does not declare.
+        self.drops_fields = False
         #: Parsing runs code of the application, so the same JSON may give different values.
         self.runs_code = False
         #: Why callers might get an excluded field, or the empty string.
@@ -90,6 +92,8 @@ class Schema:
         kind = node.get("type", "")
         if "serialization" in node or kind == "function-plain":
             self.may_hide = True
+        if kind in ("model", "dataclass", "typed-dict"):
+            self.drops_fields |= node.get("config", {}).get("extra_fields_behavior") != "allow"
         has_factory = node.get("default_factory", list) not in (list, dict, set)
         if has_factory or kind.startswith("function-") or node.get("post_init") or node.get("custom_init"):
             self.runs_code = True

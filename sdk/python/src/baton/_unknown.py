@@ -1,5 +1,7 @@
 """What a transaction has read and does not understand must still be stored when it commits, or it is refused.
 
+A `set` reads the item that it replaces, so the rule has no exception for a value that has come by another way.
+
 A read compares the dump of a value with its stored JSON. The fields that only the stored JSON has are kept for their
 record or dict, and are added to that object's JSON wherever it is written in the state or in an item. Any other
 difference is a loss, which no write can put back. The Ledger counts both, and never asks what has become of an object.

@@ -51,8 +51,8 @@ class Questions:
         self.were_asked = False
         #: The namespace of each task that has asked a question or passed one on, and has not ended.
         self.askers: dict[str, str] = {}
-        #: The tasks that have an answer to their last question, and have not ended.
-        self.answered: set[str] = set()
+        #: The tasks whose last answer withholds an approval, and that have not ended.
+        self.unapproved: set[str] = set()
         #: The last answer of each node that has not ended, by the id of its interrupt.
         self._last_answers: dict[str, Any] = {}
         self._loader = loader
@@ -115,7 +115,8 @@ class Questions:
         asked = slots[ASKED]
         if len(answers) > (asked.taken or 0):
             self._last_answers[id] = answers[-1]
-            self.answered.add(task)
+            if _withholds_approval(answers[-1]):
+                self.unapproved.add(task)
             return None
         prefix = f"{store.writes_prefix(self._record.thread, ns, checkpoint)}{task}/"
         questions = [
@@ -135,6 +136,12 @@ class Questions:
     async def _decode(self, writes: Writes | None) -> list[Any]:
         """Returns the interrupts or the answers in a slot."""
         return as_list((await self._loader.decode(self._serde, self._record.thread, writes))[-1][1]) if writes else []
+
+
+def _withholds_approval(answer: Any) -> bool:
+    """Is true for an answer to LangChain's HumanInTheLoopMiddleware that rejects or edits a call."""
+    decisions = answer.get("decisions") if isinstance(answer, dict) else None
+    return isinstance(decisions, list) and any(isinstance(d, dict) and d.get("type") != "approve" for d in decisions)
 
 
 def as_list(value: Any) -> list[Any]:

@@ -195,7 +195,7 @@ class BatonSaver(Checkpoints):
         watcher = self._watchers[thread] = Watcher(
             turn and f"{self._source.session} {turn}",
             questions.askers if questions else {},
-            questions.answered if questions else set(),
+            questions.unapproved if questions else set(),
             graph if continues else None,
         )
         if turn and continues:

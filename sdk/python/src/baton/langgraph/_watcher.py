@@ -29,7 +29,7 @@ class Watcher(BaseCallbackHandler):
     """Follows one attempt at running a graph through LangChain's callbacks, which reach subgraphs at any depth.
 
     LangGraph goes on as if nothing had happened after a node was cancelled, after the node that an answer is for has
-    left the graph or no longer asks, and after a middleware has caught the refusal of a key. So the saver calls the
+    left the graph or no longer asks for a withheld approval, and after a middleware has caught the refusal of a key. So the saver calls the
     `check` methods before it saves any progress. A run that fails there leaves its thread at the step that went wrong.
     """
 
@@ -37,7 +37,7 @@ class Watcher(BaseCallbackHandler):
     ignore_llm = True
     ignore_chat_model = True
 
-    def __init__(self, turn: str, askers: dict[str, str], answered: set[str], continued: Graph | None) -> None:
+    def __init__(self, turn: str, askers: dict[str, str], unapproved: set[str], continued: Graph | None) -> None:
         #: Identifies the turn in the cluster. It is empty if release 0.3 has worked on the turn.
         self.turn = turn
         #: The turn may have got an idempotency key, in this attempt or before.
@@ -48,8 +48,8 @@ class Watcher(BaseCallbackHandler):
         self.counters: dict[str, dict[str, Any]] = {}
         #: The namespace of each task that has asked a question, and has not begun again in this attempt.
         self._askers = askers
-        #: The tasks that have an answer waiting.
-        self._answered = answered
+        #: The tasks with an answer that withholds an approval. Any other node may find that it need not ask again.
+        self._unapproved = unapproved
         #: The graph, if it continues from a checkpoint and takes no new input.
         self._continued = continued
         self._nodes: dict[UUID, _Node] = {}
@@ -71,8 +71,8 @@ class Watcher(BaseCallbackHandler):
 
     def check_result(self, task: str, *, took_answers: bool) -> None:
         """Is called before a node's result is saved. The namespace of a subgraph has the task that calls it."""
-        if task in self._answered and not took_answers and not self.failure:  # the answer may be a rejection
-            self.failure = refuse_change("a question that has got its answer")
+        if task in self._unapproved and not took_answers and not self.failure:
+            self.failure = refuse_change("an approval that was withheld")
         self._check(any(task in ns for ns in self._askers.values()))
 
     def check_step(self, ns: str) -> None:
