@@ -131,7 +131,7 @@ func (p *program) newRootCmd() *cobra.Command {
 		}
 		return err
 	})
-	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return p.applySettings(cmd) }
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return p.fillFlags(cmd) }
 	for _, g := range p.commandGroups() {
 		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
 		for _, cmd := range g.commands {

@@ -25,16 +25,16 @@ var commandLineOnly = map[string]bool{
 	"baton join-token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
 }
 
-// applySettings fills each flag that the command line did not set from BATON_<FLAG>, or else from
+// fillFlags fills each flag that the command line did not set from BATON_<FLAG>, or else from
 // the configuration file, or else from this machine's node. It reports all invalid values at
 // once.
-func (p *program) applySettings(cmd *cobra.Command) error {
+func (p *program) fillFlags(cmd *cobra.Command) error {
 	if !cmd.Flags().Changed("config") {
 		if v, ok := p.console.Env("BATON_CONFIG"); ok {
 			p.console.global.config = v
 		}
 	}
-	file, err := readSettings(p.console.global.config)
+	file, err := readConfig(p.console.global.config)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (p *program) applySettings(cmd *cobra.Command) error {
 	})
 	errs = append(errs, chooseCluster(&p.console, cmd, file["data"]))
 	known := knownFlags(cmd.Root())
-	errs = append(errs, checkSettingNames(known, file, p.console.global.config)...)
+	errs = append(errs, checkConfigNames(known, file, p.console.global.config)...)
 	p.unknown = findUnknownVariables(known, os.Environ())
 	return errors.Join(errs...)
 }
@@ -67,9 +67,9 @@ func envName(flag string) string {
 	return "BATON_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// readSettings reads a configuration file: a flat YAML map from flag names to values. A YAML list
+// readConfig reads a configuration file: a flat YAML map from flag names to values. A YAML list
 // becomes a comma-separated value.
-func readSettings(path string) (map[string]string, error) {
+func readConfig(path string) (map[string]string, error) {
 	if path == "" {
 		return nil, nil
 	}
@@ -138,10 +138,10 @@ func findUnknownVariables(known map[string]bool, environ []string) (unknown []st
 	return unknown
 }
 
-// checkSettingNames returns an error for each key of the configuration file that is not a flag of
+// checkConfigNames returns an error for each key of the configuration file that is not a flag of
 // any command, to catch typing mistakes. Flags of other commands are accepted, because all commands
 // share one file.
-func checkSettingNames(known map[string]bool, file map[string]string, path string) []error {
+func checkConfigNames(known map[string]bool, file map[string]string, path string) []error {
 	var errs []error
 	for name := range file {
 		if !known[name] {
