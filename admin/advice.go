@@ -92,10 +92,10 @@ func (st *Status) Advice() (out []string) {
 // quotaAdvice names the commands that set the quotas in Status.AdvisedQuota.
 func quotaAdvice(q Quota) (out []string) {
 	if q.Sessions > 0 {
-		out = append(out, fmt.Sprintf("one user can open any number of sessions: baton limits set identity-sessions %d", q.Sessions))
+		out = append(out, fmt.Sprintf("one user can open any number of sessions: baton settings set identity-sessions=%d", q.Sessions))
 	}
 	if q.Bytes > 0 {
-		out = append(out, fmt.Sprintf("one user can fill the cluster: baton limits set identity-bytes %dMiB", q.Bytes>>20))
+		out = append(out, fmt.Sprintf("one user can fill the cluster: baton settings set identity-bytes=%dMiB", q.Bytes>>20))
 	}
 	return out
 }
@@ -114,7 +114,7 @@ func (b ByteBudget) advice(kind, cell string) []string {
 	}
 	return []string{
 		fmt.Sprintf(
-			"the %s budget%s is %.0f%% full, and sessions cannot grow beyond it: close sessions, add a cell, or raise it with baton limits set %[1]s-budget SIZE",
+			"the %s budget%s is %.0f%% full, and sessions cannot grow beyond it: close sessions, add a cell, or raise it with baton settings set %[1]s-budget=SIZE",
 			kind,
 			cell,
 			percent,

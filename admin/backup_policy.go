@@ -43,15 +43,12 @@ type BackupPause struct {
 func (p BackupPause) String() string {
 	var parts []string
 	if p.NeedsTarget {
-		parts = append(parts, "to=…")
+		parts = append(parts, "backup-to=…")
 	}
 	if p.NeedsKeys {
-		parts = append(parts, "encrypt-to=…")
+		parts = append(parts, "backup-encrypt-to=…")
 	}
-	return "a lock-out has paused the backups: check `baton snapshot policy`, and run `baton snapshot policy set " + strings.Join(
-		parts,
-		" ",
-	) + "`"
+	return "a lock-out has paused the backups: check `baton settings`, and run `baton settings set " + strings.Join(parts, " ") + "`"
 }
 
 // BackupPolicyChange holds new values for the fields of a [BackupPolicy]. A nil field keeps its value, except that a new

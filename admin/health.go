@@ -52,10 +52,10 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 		}
 	}
 	if st.DiskBudget.IsUsedUp() {
-		why = append(why, "the disk budget is used up: close sessions, or raise it with `baton limits set disk-budget`")
+		why = append(why, "the disk budget is used up: close sessions, or raise it with `baton settings set disk-budget`")
 	}
 	if st.ByteBudget.IsUsedUp() {
-		why = append(why, "the byte budget is used up: close sessions, or raise it with `baton limits set byte-budget`")
+		why = append(why, "the byte budget is used up: close sessions, or raise it with `baton settings set byte-budget`")
 	}
 	if trouble := st.Backup.Trouble(); trouble != "" {
 		why = append(why, trouble)

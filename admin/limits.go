@@ -19,6 +19,10 @@ type Limits struct {
 	Address  Quota `json:"address"`
 	// Keys bounds the data that users of the Redis port may store, by key prefix.
 	Keys []KeyQuota `json:"keys"`
+	// Tuning has the values that the cluster has set. OwnTuning has the values from the configuration of the node that has
+	// responded, which that node follows where the cluster has set none.
+	Tuning Tuning `json:"tuning"`
+	OwnTuning Tuning `json:"own_tuning"`
 }
 
 // Quota bounds the resources of one user or address. 0 means no bound.
@@ -51,6 +55,8 @@ type LimitsChange struct {
 	Address  *Quota `json:"address,omitempty"`
 	// Keys sets the limit of one prefix; nil: unchanged.
 	Keys *KeyQuota `json:"keys,omitempty"`
+	// Tuning changes the fields that are set in it.
+	Tuning Tuning `json:"tuning,omitzero"`
 	By   string    `json:"by,omitempty"`
 }
 
@@ -61,7 +67,7 @@ func (a *Client) Limits(ctx context.Context) (Limits, error) {
 
 // SetLimits changes the cluster's limits, and returns all of them. A budget may be set
 // below the current usage; sessions can then only shrink. It returns BAD_REQUEST if a value is
-// out of range.
+// out of range, and UPGRADE_NOT_FINAL for a Tuning below feature level 3.
 func (a *Client) SetLimits(ctx context.Context, c LimitsChange) (Limits, error) {
 	return call(ctx, a, MethodSetLimits, c)
 }

@@ -42,7 +42,7 @@ func (s Storage) advice(node string) (out []string) {
 		out = append(
 			out,
 			fmt.Sprintf(
-				"%s has %d MiB of memory, and may need %d MiB when the byte budget is full: give it more, or see baton limits set byte-budget",
+				"%s has %d MiB of memory, and may need %d MiB when the byte budget is full: give it more, or see baton settings set byte-budget",
 				node,
 				s.MemoryBytes>>20,
 				s.MemoryNeededBytes>>20,

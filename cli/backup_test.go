@@ -34,11 +34,11 @@ func TestContinuousBackup(t *testing.T) {
 	node := newMachine(t)
 	m, stop := startForCommands(t, node, "--init", "--name", "n1")
 	public := strings.TrimSpace(m.expect(t, exitOK, "snapshot keygen key").stdout)
-	m.expect(t, exitUsage, "snapshot policy set to=backups", "absolute")
-	m.expect(t, exitUsage, "snapshot policy set encrypt-to=")
-	m.expect(t, exitRefused, "snapshot policy set interval=1h", "from 1s to 1m")
-	m.expect(t, exitRefused, "snapshot policy set to=/dev/null/backups", "cannot use the target")
-	m.expect(t, exitOK, "snapshot policy set interval=1s retain=30d to="+dir+" encrypt-to="+public, "30d", public)
+	m.expect(t, exitUsage, "settings set backup-to=backups", "absolute")
+	m.expect(t, exitUsage, "settings set backup-encrypt-to=")
+	m.expect(t, exitRefused, "settings set backup-interval=1h", "from 1s to 1m")
+	m.expect(t, exitRefused, "settings set backup-to=/dev/null/backups", "cannot use the target")
+	m.expect(t, exitOK, "settings set backup-interval=1s backup-retain=30d backup-to="+dir+" backup-encrypt-to="+public, "30d", public)
 	m.expect(t, exitOK, "snapshot save b.snap", "encrypted by the nodes")
 	m.await(t, "status", "encrypted backups every 1s", "no write is waiting")
 
@@ -92,8 +92,8 @@ func TestDamagedBackup(t *testing.T) {
 	m.expect(t, exitRefused, "snapshot base", "uploads no backups")
 	rig.Must(t, os.MkdirAll("taken", 0o700))
 	rig.Must(t, os.WriteFile("taken/baton-mark.0123456789abcdef", nil, 0o600))
-	m.expect(t, exitRefused, "snapshot policy set to="+filepath.Join(filepath.Dir(dir), "taken"), "its own directory")
-	m.expect(t, exitOK, "snapshot policy set interval=1s to="+dir)
+	m.expect(t, exitRefused, "settings set backup-to="+filepath.Join(filepath.Dir(dir), "taken"), "its own directory")
+	m.expect(t, exitOK, "settings set backup-interval=1s backup-to="+dir)
 	m.await(t, "status", "no write is waiting", "the oldest moment that can be restored")
 
 	bases, _ := filepath.Glob("backups/*.snap")
@@ -114,7 +114,7 @@ func TestRestoreWhileTheTargetFails(t *testing.T) {
 	m["BATON_SECRET"] = strings.Repeat("ab", secretBytes)
 	m.expect(t, exitOK, "session open --id cart")
 	m.expect(t, exitOK, "snapshot save b.snap")
-	m.expect(t, exitOK, "snapshot policy set interval=1s to="+dir)
+	m.expect(t, exitOK, "settings set backup-interval=1s backup-to="+dir)
 	m.await(t, "status", "no write is waiting")
 	rig.Must(t, os.Rename(dir, "away"))
 	rig.Must(t, os.Mkdir(dir, 0o700)) // as after an unmount
@@ -136,12 +136,13 @@ func TestInvalidBackupSettings(t *testing.T) {
 	const password = "hunter2"
 	for _, flags := range []string{
 		"--backup-to d --backup-every 1ms", "--backup-to d --backup-keep 0",
+		"--set backup-to=d", "--set backup-retain=3d", "--set backup-to=/d,backup-interval=1h", "--set backup-to=s3://key:" + password + "@bucket",
 		"--backup-to d --backup-interval 1h", "--backup-to d --backup-retain 0",
 		"--backup-to s3://", "--backup-to https://store/bucket", "--backup-to s3://key:" + password + "@bucket",
 		"--backup-to s3://bucket --backup-endpoint store:9000", "--backup-to s3://bucket --backup-endpoint https://key:" + password + "@store",
 	} {
 		r := runBaton(nil, "", strings.Fields("start --name n1 --data d --bootstrap-expect 1 "+flags)...)
-		if r.code != exitUsage || !strings.Contains(r.stderr, "--backup-") || strings.Contains(r.stderr, password) {
+		if r.code != exitUsage || !strings.Contains(r.stderr, "backup-") || strings.Contains(r.stderr, password) {
 			t.Errorf("%s: exit code %d, %s", flags, r.code, r.stderr)
 		}
 	}

@@ -159,6 +159,9 @@ func TestContract(t *testing.T) {
 	delete(env, "BATON_SECRET")
 	check("value:s found:b "+wroteTo, "session", "get", "s", "n")
 	check("acts(act:s detail:s by:s at:t index:i times:i)", "session", "explain", "s")
+	check("byte_budget(used:i limit:i) lease_us:i own_tuning(sleep_after_us:i spread:b) backup(target:s retain_us:i)", "settings")
+	check("byte_budget(used:i limit:i) lease_us:i", "settings", "set", "byte-budget=6GiB")
+	check("target:s interval_us:i retain_us:i", "snapshot", "policy") // retired, like the next two
 	check("byte_budget(used:i limit:i) lease_us:i", "limits")
 	check("byte_budget(used:i limit:i) lease_us:i", "limits", "set", "byte-budget", "5GiB")
 	check(report, "drain", "n2")

@@ -16,7 +16,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// defaultVoters is the number of voters without --target-voters.
+// defaultVoters is the number of voters until the setting target-voters has a value.
 const defaultVoters = 3
 
 // checkFounding calls server.CheckFounding.
@@ -71,7 +71,7 @@ func printJoinCommand(ctx context.Context, con *console, s startFlags, node *ser
 		}
 		con.print(joinCommandJSON{t, command}, func(w io.Writer) {
 			fmt.Fprintf(w, "\nRun this on each other machine. It is good for %s; handle it like a password.\n\n  %s\n\n"+
-				"Add the other flags that this node has, such as those for the web port, backups and the audit log.\n", t.describeValidity(), command)
+				"Add the other flags that this node has, such as those for the web port and the audit log.\n", t.describeValidity(), command)
 		})
 		return nil
 	})

@@ -139,7 +139,7 @@ func (p *program) newRootCmd() *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	root.AddCommand(newVersionCmd(&p.console, p.version()))
+	root.AddCommand(newVersionCmd(&p.console, p.version()), newLimitsCmd(&p.console))
 	shortenHelp(root)
 	return root
 }
@@ -176,7 +176,6 @@ func (p *program) commandGroups() []commandGroup {
 				newClientsCmd(con),
 				newTokenCmd(con),
 				newOpenTokenCmd(con),
-				newLimitsCmd(con),
 				newRedisCmd(con),
 			},
 		},
@@ -192,8 +191,9 @@ func (p *program) commandGroups() []commandGroup {
 			},
 		},
 		{
-			"Nodes and certificates",
+			"Cluster, nodes and certificates",
 			[]*cobra.Command{
+				newSettingsCmd(con),
 				newPkiCmd(con),
 				newJoinTokenCmd(con),
 				newOperatorCmd(con),

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,43 +15,13 @@ import (
 func newRaftCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "raft",
-		Short:   "The voters",
-		Example: "  baton raft peers\n  baton raft replace n3",
+		Short:   "Change the voters and the leader",
+		Example: "  baton raft transfer-leader\n  baton raft replace n3",
 		Args:    cobra.ArbitraryArgs,
 		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(newRaftPeersCmd(con), newTransferLeaderCmd(con), newRaftPromoteCmd(con), newRaftReplaceCmd(con), newRaftRemoveCmd(con))
 	return cmd
-}
-
-type peerJSON struct {
-	ID       string         `json:"id"`
-	Name     string         `json:"name"`
-	Cell     string         `json:"cell,omitempty"`
-	Voter    bool           `json:"voter"`
-	Leader   bool           `json:"leader"`
-	Endpoint admin.Endpoint `json:"endpoint"`
-}
-
-func newRaftPeersCmd(con *console) *cobra.Command {
-	return withCellFlag(bindAdminCall(con, &cobra.Command{
-		Use:     "peers",
-		Short:   "List the servers of the Raft group",
-		Example: "  baton raft peers --json",
-		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Status, error) { return a.Status(ctx) }, func(con *console, st admin.Status) {
-		peers := []peerJSON{}
-		var rows [][]string
-		for _, n := range st.Nodes {
-			leads := n.Name == st.LeaderOf(n)
-			peers = append(peers, peerJSON{n.ID, n.Name, n.Cell, n.Voter, leads, n.Endpoint})
-			rows = append(
-				rows,
-				[]string{n.Cell, n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), formatEndpoint(n.Endpoint)},
-			)
-		}
-		con.print(peers, func(w io.Writer) { printTableByCell(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
-	}))
 }
 
 func newTransferLeaderCmd(con *console) *cobra.Command {
@@ -88,7 +57,7 @@ func newRaftPromoteCmd(con *console) *cobra.Command {
 	return bindServerChange(con, &clusterFlags{}, &cobra.Command{
 		Use:     "promote NODE",
 		Short:   "Give a node that follows a vote",
-		Long:    "Its log must have caught up. A node beyond --target-voters joins without a vote;\nwhere a vote is missing, or its voter is dead for long, it gets it by itself.",
+		Long:    "Its log must have caught up. A node beyond the setting target-voters joins without a vote;\nwhere a vote is missing, or its voter is dead for long, it gets it by itself.",
 		Example: "  baton raft promote n4",
 		Args:    cobra.ExactArgs(1),
 	}, func(c admin.ServerChange) string { return c.Node + " votes" },

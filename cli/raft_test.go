@@ -74,7 +74,7 @@ func TestServersChange(t *testing.T) {
 		t.Errorf("quorum %d, tolerance %d, want %d and %d (%v): %+v", st.Quorum, st.FailureTolerance, quorum, tolerance, err, st.Nodes)
 	}
 
-	further(t, f, "n4", "--target-voters", "3")
+	further(t, f, "n4", "--set", "target-voters=3")
 	awaitNode(t, f, "n4", "it follows", active(false))
 	status(2, 1)
 	leader := run(exitOK, "status", "--json").fields(t)["leader"].(string)
@@ -105,7 +105,7 @@ func TestServersChange(t *testing.T) {
 		t.Errorf("it left with %d: %s", code, victim.Process.Tail(5))
 	}
 	status(2, 1)
-	if peers := run(exitOK, "raft", "peers").stdout; strings.Contains(peers, victim.Name) {
+	if peers := run(exitOK, "members").stdout; strings.Contains(peers, victim.Name) {
 		t.Errorf("it is still listed:\n%s", peers)
 	}
 	if got := run(exitOK, "session", "get", "s", "k", "--json").fields(t); got["value"] != "v" {

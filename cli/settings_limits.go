@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -10,82 +10,39 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/baton-cluster/baton/admin"
 )
 
-func newLimitsCmd(con *console) *cobra.Command {
-	cmd := bindAdminCall(con, &cobra.Command{
-		Use:     "limits",
-		Short:   "Show and change the limits of the whole cluster",
-		Example: "  baton limits\n  baton limits set byte-budget 8GiB",
-		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.Limits, error) { return a.Limits(ctx) }, printLimits)
-	cmd.AddCommand(newLimitsSetCmd(con))
-	return cmd
-}
+const limitsHelp = `Limits:
+  disk-budget          the total size of all sessions, their items and the Redis keys, in bytes or with a unit (MB, GiB)
+  byte-budget          the part of it that takes memory, without sleeping sessions and items. Above a budget,
+                       sessions may only shrink
+  session-items        the bytes in the lists and maps of each session
+  lease                how long leases last, 200ms to 5s: a shorter one makes failover faster, and bears shorter pauses
+  erase-within         how long deleted data may stay in the files of a running node, from 30s on. Each node compacts
+                       its database twice within that time
+  identity-sessions    the sessions that each user has opened, or none
+  identity-bytes       the bytes in these sessions, or none
+  identity-opens       how many sessions each user may open or resume within a second at each node, or none
+  address-sessions, address-bytes, address-opens: the same for each client address
+  '~PREFIX*'           the bytes of these Redis keys together, or none. Beyond it, writes get Redis's OOM error
+`
 
-func printLimits(con *console, l admin.Limits) {
-	con.print(l, func(w io.Writer) {
-		fmt.Fprintf(w, "%-18s %s, %s used\n", "byte-budget", formatSize(l.ByteBudget.Limit), formatSize(l.ByteBudget.Used))
-		fmt.Fprintf(w, "%-18s %s, %s used\n", "disk-budget", formatSize(l.DiskBudget.Limit), formatSize(l.DiskBudget.Used))
-		fmt.Fprintf(w, "%-18s %s\n", "lease", formatMicros(l.LeaseUS))
-		fmt.Fprintf(w, "%-18s %s\n", "session-items", formatSize(l.SessionItems))
-		fmt.Fprintf(w, "%-18s %s\n", "erase-within", time.Duration(l.EraseWithinUS)*time.Microsecond)
-		for _, q := range quotas {
-			fmt.Fprintf(w, "%-18s %s\n", q.name, q.format(*q.field(&l)))
-		}
-		for _, q := range l.Keys {
-			fmt.Fprintf(w, "%-18s %s, %s used\n", "~"+q.Prefix+"*", formatSize(q.Limit), formatSize(q.Used))
-		}
-	})
-}
-
-// newLimitsSetCmd returns "limits set". The limit is an argument and not a flag, because a flag
-// would also be filled from a node's environment, such as BATON_BYTE_BUDGET.
-func newLimitsSetCmd(con *console) *cobra.Command {
-	var r clusterFlags
-	cmd := &cobra.Command{
-		Use:   "set NAME VALUE",
-		Short: "Change a limit while the cluster runs",
-		Long: "disk-budget is the total size of all sessions, their items and the Redis keys, in bytes or with a unit (MB,\n" +
-			"GiB). byte-budget bounds the part that takes memory: it leaves out sleeping sessions and items. If a budget\n" +
-			"is set below the current size, sessions may only shrink. lease is how long leases last, 200ms to 5s: a\n" +
-			"shorter one makes failover faster, and bears shorter pauses and elections.\n\n" +
-			"session-items bounds the items in the lists and maps of each session, in bytes.\n\n" +
-			"erase-within is how long deleted data may stay in the files of a running node, from 30s on. Each node\n" +
-			"compacts its database twice within that time.\n\n" +
-			"identity-sessions, identity-bytes and identity-opens bound each user, by the name that the\n" +
-			"authorization returned: the sessions that it has opened, the bytes in them, and how many it may open or\n" +
-			"resume within a second at each node. address-sessions, address-bytes and address-opens do so for each\n" +
-			"client address. none removes a bound. A new cluster has identity-sessions and identity-bytes.\n\n" +
-			"A pattern of keys, as a user of --redis-users has it, bounds the bytes of these keys together. At the\n" +
-			"bound, writes that need more room get Redis's OOM error.",
-		Example: "  baton limits set byte-budget 8GiB\n  baton limits set identity-sessions 20\n  baton limits set address-opens none\n  baton limits set '~shop:*' 1GiB",
-		Args:    cobra.ExactArgs(2),
+func printLimits(w io.Writer, l admin.Limits) {
+	printBudget := func(name string, limit, used uint64) {
+		printSetting(w, name, formatSize(limit)+", "+formatSize(used)+" used")
 	}
-	r.addFlags(cmd)
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		if _, err := parseLimitsChange(args[0], args[1], admin.Limits{}); err != nil {
-			return usageError{err, "baton limits set"}
-		}
-		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			l, err := a.Limits(ctx)
-			if err != nil {
-				return err
-			}
-			change, err := parseLimitsChange(args[0], args[1], l)
-			if err == nil {
-				l, err = a.SetLimits(ctx, change)
-			}
-			if err == nil {
-				printLimits(con, l)
-			}
-			return err
-		})
-	})
-	return cmd
+	printBudget("byte-budget", l.ByteBudget.Limit, l.ByteBudget.Used)
+	printBudget("disk-budget", l.DiskBudget.Limit, l.DiskBudget.Used)
+	printSetting(w, "lease", formatMicros(l.LeaseUS))
+	printSetting(w, "session-items", formatSize(l.SessionItems))
+	printSetting(w, "erase-within", (time.Duration(l.EraseWithinUS) * time.Microsecond).String())
+	for _, q := range quotas {
+		printSetting(w, q.name, q.format(*q.field(&l)))
+	}
+	for _, q := range l.Keys {
+		printBudget("~"+q.Prefix+"*", q.Limit, q.Used)
+	}
 }
 
 // quota describes a limit that applies to each user or to each client address.
@@ -127,35 +84,32 @@ func (q quota) parse(text string) (v uint64, err error) {
 	return v, nil
 }
 
-// parseLimitsChange builds the request that sets the limit name to value. The other quotas keep
-// their values from now, the current limits.
-func parseLimitsChange(name, value string, now admin.Limits) (c admin.LimitsChange, err error) {
-	switch name {
-	case "byte-budget":
+// addLimitChange parses the value of one limit. A request replaces all quotas at once, so a quota is changed in now, the
+// current limits, and the request refers to these.
+func addLimitChange(c *admin.LimitsChange, name, value string, now *admin.Limits) (err error) {
+	i := slices.IndexFunc(quotas, func(q quota) bool { return q.name == name })
+	switch {
+	case name == "byte-budget":
 		c.ByteBudget, err = parseSize(value)
-	case "disk-budget":
+	case name == "disk-budget":
 		c.DiskBudget, err = parseSize(value)
-	case "session-items":
+	case name == "session-items":
 		c.SessionItems, err = parseSize(value)
-	case "lease":
+	case name == "lease":
 		c.LeaseUS, err = parseMicros(value, "500ms")
-	case "erase-within":
+	case name == "erase-within":
 		c.EraseWithinUS, err = parseMicros(value, "6h")
-	default:
-		if strings.HasPrefix(name, "~") {
-			c.Keys, err = parseKeyQuota(name, value)
-			return c, err
-		}
-		i := slices.IndexFunc(quotas, func(q quota) bool { return q.name == name })
-		if i < 0 {
-			return c, fmt.Errorf("unknown limit %q: `baton limits` lists them", name)
-		}
-		if *quotas[i].field(&now), err = quotas[i].parse(value); err != nil {
-			return c, err
-		}
+	case strings.HasPrefix(name, "~") && c.Keys != nil:
+		err = errors.New("one command changes only one pattern of keys")
+	case strings.HasPrefix(name, "~"):
+		c.Keys, err = parseKeyQuota(name, value)
+	case i >= 0:
+		*quotas[i].field(now), err = quotas[i].parse(value)
 		c.Identity, c.Address = &now.Identity, &now.Address
+	default:
+		err = errUnknownSetting
 	}
-	return c, err
+	return err
 }
 
 // parseMicros parses a positive duration.
@@ -223,12 +177,11 @@ func (f *rateFlag) String() string { return strconv.FormatInt(int64(*f), 10) }
 func (f *rateFlag) Type() string { return "size" }
 
 func (f *rateFlag) Set(text string) error {
-	if text == "none" {
-		*f = -1
+	if text == "0" {
+		*f = 0
 		return nil
 	}
-	var n sizeFlag
-	err := n.Set(text)
+	n, err := parseUserRate(text)
 	*f = rateFlag(n)
 	return err
 }

@@ -97,7 +97,7 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if strings.HasPrefix(args[0], s3.Scheme) {
 			return usageError{
-				errors.New("this command cannot write to a bucket: use `baton snapshot policy set`, or write to - and pipe it"),
+				errors.New("this command cannot write to a bucket: use `baton settings set`, or write to - and pipe it"),
 				"baton snapshot save",
 			}
 		}
@@ -119,7 +119,7 @@ func newSnapshotInspectCmd(con *console) *cobra.Command {
 	var source sourceFlags
 	cmd := &cobra.Command{
 		Use:     "inspect SOURCE",
-		Short:   "Verify a backup and print a summary",
+		Short:   "Read a backup at one moment, and print a summary",
 		Long:    snapshotSourceHelp,
 		Example: "  baton snapshot inspect sessions.snap --json\n  baton snapshot inspect s3://backups/shop",
 		Args:    cobra.ExactArgs(1),

@@ -99,7 +99,7 @@ func reportBases(ctx context.Context, con *console, a *admin.Client, wanted map[
 	switch b := status.Backup; {
 	case len(wanted) == 0:
 	case !b.Continuous:
-		return errors.New("the cluster no longer uploads backups: see `baton snapshot policy`")
+		return errors.New("the cluster no longer uploads backups: see `baton settings`")
 	case b.FailingUS > baseFailingMax.Microseconds():
 		return fmt.Errorf("the base is not written yet, and the cluster keeps trying: %s", b.Error)
 	}

@@ -116,7 +116,7 @@ func checkEncryptedSet(r io.Reader) error {
 	err := backup.ReadArchive(r, func(file backup.Info, r io.Reader) error {
 		set = append(set, file)
 		if !backup.IsEncrypted(bufio.NewReader(r)) {
-			return errors.New("cell " + file.Cell + " does not encrypt its backups: start all nodes with --backup-encrypt-to")
+			return errors.New("cell " + file.Cell + " does not encrypt its backups: run `baton settings set backup-encrypt-to=age1…`")
 		}
 		return nil
 	})

@@ -17,7 +17,7 @@ func newSnapshotKeygenCmd(con *console) *cobra.Command {
 	return &cobra.Command{
 		Use:   "keygen FILE",
 		Short: "Create a pair of keys for encrypted backups",
-		Long: "Writes the private key to the new file FILE, and prints the public key for `baton snapshot policy set`.\n" +
+		Long: "Writes the private key to the new file FILE, and prints the public key for `baton settings set`.\n" +
 			"Keep FILE off the nodes, and keep a copy: without it nobody can read the backups.",
 		Example: "  baton snapshot keygen backup.key",
 		Args:    cobra.ExactArgs(1),

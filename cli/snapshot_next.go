@@ -31,7 +31,7 @@ func checkDiskBudget(info server.SnapshotInfo, data string) string {
 		return ""
 	}
 	return fmt.Sprintf("the disk budget is %s, but the disk of %s has %s, which holds a budget of %s; the sessions use %s. "+
-		"Enlarge the disk, or lower the budget with `baton limits set disk-budget` or --disk-budget",
+		"Enlarge the disk, or lower the budget with `baton settings set disk-budget` or --disk-budget",
 		formatSize(info.DiskBudget.Limit), data, formatSize(uint64(disk)), formatSize(disk.Budget()), formatSize(info.DiskBudget.Used))
 }
 

@@ -122,7 +122,7 @@ func checkShipping(status admin.Status) error {
 	case b.Paused != nil:
 		return violation{b.Paused.String()}
 	case !b.Continuous:
-		return violation{"the running cluster has no continuous backup: see `baton snapshot policy`"}
+		return violation{"the running cluster has no continuous backup: see `baton settings`"}
 	case !status.HasAllChains():
 		return violation{"the leader of a cell has not reported on its backup: see `baton status`"}
 	case b.Error != "":

@@ -19,12 +19,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
-// startFlags are the settings of a node.
+// startFlags are the flags of "start".
 type startFlags struct {
 	name, cell, data, userAddr, mgmtAddr         string
 	advertiseHost, advertiseUser, advertiseMgmt  string
@@ -50,6 +51,8 @@ type startFlags struct {
 	authSessions                                 []string
 	userRate                                     rateFlag
 	authUserClaim                                string
+	firstValues []string // of --set
+	tuning admin.Tuning // from firstValues
 	warnings                                     []string // about the flags, for the node's log
 }
 
@@ -80,13 +83,15 @@ func (p *program) newStartCmd() *cobra.Command {
 		{"Application", func(f *pflag.FlagSet) { s.addApplicationFlags(f, p.mux != nil) }},
 		{"Browsers and HTTP", s.addWebFlags},
 		{"Redis", s.redis.addFlags},
-		{"Backups", s.backup.register},
 		{"Traces", s.trace.register},
 		{"Tuning", s.addTuningFlags},
 	})
 	s.addRetiredFlags(cmd.Flags())
 	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error {
 		s.warnings = append(retiredFlagWarnings(cmd.Flags()), accessWarnings(cmd.Flags())...)
+		if err := s.applyFirstValues(cmd.Flags()); err != nil {
+			return usageError{fmt.Errorf("--set: %w", err), "baton start"}
+		}
 		return p.start(ctx, s)
 	})
 	return cmd
@@ -140,18 +145,7 @@ func (s *startFlags) addClusterFlags(f *pflag.FlagSet) {
 		nil,
 		"names of the only nodes that may vote, for nodes that share their flags: any other node runs as with\n--role worker and without --bootstrap-expect",
 	)
-	f.IntVar(
-		&s.targetVoters,
-		"target-voters",
-		0,
-		"how many servers vote; further ones follow, as spares (0: three, or --bootstrap-expect if that is more)",
-	)
-	f.DurationVar(
-		&s.replaceAfter,
-		"replace-dead-after",
-		0,
-		"how long a node must be dead before a spare gets its vote and the cluster forgets it (0: 5m; negative: never)",
-	)
+	f.StringArrayVar(&s.firstValues, "set", nil, firstValuesHelp)
 }
 
 func (s *startFlags) addAddressFlags(f *pflag.FlagSet) {
@@ -199,11 +193,6 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 		nil,
 		"ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside those in the token's\nclaim baton_sessions; '{generated}' allows the ids that client libraries generate",
 	)
-	f.Var(
-		&s.userRate,
-		"user-rate",
-		"the work that one user, or the anonymous pages of one address, may cause at this node in a second, as bytes of calls, or none (0: 2MiB)",
-	)
 }
 
 func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
@@ -212,7 +201,6 @@ func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
 	} else {
 		f.StringVar(&s.app, "app", "kv", "application: kv or none")
 	}
-	f.DurationVar(&s.handlerTimeout, "handler-timeout", server.HandlerTimeoutDefault, "time limit of one run of a handler (negative: none)")
 	f.DurationVar(
 		&s.taskGrace,
 		"task-grace",
@@ -243,44 +231,10 @@ func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
 
 func (s *startFlags) addTuningFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.profile, "profile", defaultProfile, "timing: local, lan or wan")
-	f.DurationVar(
-		&s.lease,
-		"lease",
-		0,
-		"how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)",
-	)
-	f.Var(
-		(*sizeFlag)(&s.byteBudget),
-		"byte-budget",
-		"total size of the awake sessions and Redis keys, for example 8GiB, set by the first leader (0: a quarter of its memory)",
-	)
-	f.Var(
-		(*sizeFlag)(&s.diskBudget),
-		"disk-budget",
-		"total size of all sessions, items and Redis keys, for example 100GiB, set by the first leader (0: a quarter of its disk)",
-	)
 	f.Var(
 		(*sizeFlag)(&s.memory),
 		"memory-limit",
 		"the memory that this node may count on, for example 2GiB; its cache and the memory of clients follow from it (0: that of the machine or container)",
-	)
-	f.DurationVar(
-		&s.sleepAfter,
-		"sleep-after",
-		server.SleepAfterDefault,
-		"how long a session is idle before it sleeps without an owner (negative: never)",
-	)
-	f.BoolVar(
-		&s.confirmedReads,
-		"confirmed-reads",
-		false,
-		"have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node",
-	)
-	f.BoolVar(
-		&s.spread,
-		"spread",
-		true,
-		"while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes",
 	)
 	f.BoolVar(
 		&s.supervise,
@@ -549,6 +503,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		Zone:             s.zone,
 		Profile:          s.profile,
 		HTTPAddr:         s.http,
+		Tuning: s.tuning,
 		TargetVoters:     s.targetVoters,
 		ReplaceDeadAfter: s.replaceAfter,
 		NoSpreading:      !s.spread,

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
-// backupFlags are the flags of "start" for backups.
+// backupFlags are the first values of the backup policy, from "start --set" or from retired flags.
 type backupFlags struct {
 	to, endpoint string
 	interval     time.Duration
@@ -23,28 +23,6 @@ type backupFlags struct {
 	// every and keep are retired flags; see applyRetired.
 	every time.Duration
 	keep  int
-}
-
-func (b *backupFlags) register(f *pflag.FlagSet) {
-	f.StringVar(
-		&b.to,
-		"backup-to",
-		"",
-		"back up continuously to this shared directory, or to s3://BUCKET/PREFIX with the credentials of the AWS_\nvariables, ~/.aws/credentials or the machine's role; it sets the cluster's policy once: see baton snapshot policy",
-	)
-	f.DurationVar(&b.interval, "backup-interval", 0, "with --backup-to: time between two uploads of the log, 1s to 1m (0: 10s)")
-	f.Var(
-		&b.retain,
-		"backup-retain",
-		"with --backup-to: how long each moment can be restored, such as 36h or 30d, or forever (default: 7d)",
-	)
-	f.StringSliceVar(
-		&b.encryptTo,
-		"backup-encrypt-to",
-		nil,
-		"encrypt all backups, continuous or requested, to these public keys age1…[,…]; see baton snapshot keygen;\nit sets the cluster's policy once (default: no encryption)",
-	)
-	addBackupEndpointFlag(f, &b.endpoint)
 }
 
 func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
@@ -60,12 +38,12 @@ func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
 func (b *backupFlags) keys() (backup.PublicKeys, error) {
 	keys, err := backup.ParsePublicKeys(b.encryptTo...)
 	if err != nil {
-		return nil, fmt.Errorf("--backup-encrypt-to: %w", err)
+		return nil, fmt.Errorf("backup-encrypt-to: %w", err)
 	}
 	return keys, nil
 }
 
-// config returns the value of server.Config.Backups, which is nil without --backup-to.
+// config returns the value of server.Config.Backups, which is nil without a target.
 func (b *backupFlags) config() (*server.Backups, error) {
 	switch _, err := b.keys(); {
 	case err != nil:
@@ -75,14 +53,14 @@ func (b *backupFlags) config() (*server.Backups, error) {
 	}
 	target, err := newBackupTarget(b.to, b.endpoint)
 	if err != nil {
-		return nil, fmt.Errorf("--backup-to: %w", err)
+		return nil, fmt.Errorf("backup-to: %w", err)
 	}
 	backups := &server.Backups{To: target, Interval: b.interval, Retain: time.Duration(b.retain)}
 	if err := b.applyRetired(backups); err != nil {
 		return nil, err
 	}
 	if err := backups.Check(); err != nil {
-		return nil, fmt.Errorf("--backup-interval or --backup-retain: %w", err)
+		return nil, fmt.Errorf("backup-interval or backup-retain: %w", err)
 	}
 	return backups, nil
 }

@@ -17,17 +17,16 @@ func TestRetiredFlags(t *testing.T) {
 		interval, retain time.Duration
 		warnings         int
 	}{
-		"":                                                   {10 * time.Second, 7 * day, 0},
-		"--backup-every=1h --backup-keep=24":                 {10 * time.Second, 7 * day, 2},
-		"--backup-every=24h --backup-keep=30":                {10 * time.Second, 30 * day, 2},
-		"--backup-every=2s --backup-keep=-1":                 {2 * time.Second, -1, 2},
-		"--backup-keep=-1 --backup-retain=3d":                {10 * time.Second, 3 * day, 1},
-		"--backup-every=2s --backup-interval=5s":             {5 * time.Second, 7 * day, 1},
-		"--backup-timeout=1m --tune-scheduler --auth-expire": {10 * time.Second, 7 * day, 3},
+		"":                                                   {10 * time.Second, 7 * day, 1},
+		"--backup-every=1h --backup-keep=24":                 {10 * time.Second, 7 * day, 3},
+		"--backup-every=24h --backup-keep=30":                {10 * time.Second, 30 * day, 3},
+		"--backup-every=2s --backup-keep=-1":                 {2 * time.Second, -1, 3},
+		"--backup-keep=-1 --backup-retain=3d":                {10 * time.Second, 3 * day, 3},
+		"--backup-every=2s --backup-interval=5s":             {5 * time.Second, 7 * day, 3},
+		"--backup-timeout=1m --tune-scheduler --auth-expire": {10 * time.Second, 7 * day, 4},
 	} {
 		var s startFlags
 		f := &pflag.FlagSet{}
-		s.backup.register(f)
 		s.addRetiredFlags(f)
 		rig.Must(t, f.Parse(strings.Fields("--backup-to=d "+flags)))
 		got, err := s.backup.config()

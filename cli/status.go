@@ -275,7 +275,7 @@ func formatEndpoint(e admin.Endpoint) string {
 func newMembersCmd(con *console) *cobra.Command {
 	return withCellFlag(bindAdminCall(con, &cobra.Command{
 		Use:     "members",
-		Short:   "Gossip's view of the nodes beside Raft's",
+		Short:   "List the nodes with their ids and addresses, as Raft and gossip see them",
 		Example: "  baton members --json",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.Member, error) { return a.Members(ctx) }, func(con *console, list []admin.Member) {
@@ -291,6 +291,7 @@ func newMembersCmd(con *console) *cobra.Command {
 						m.Gossip,
 						m.State,
 						strconv.FormatBool(m.Voter),
+						strconv.FormatBool(m.Leader),
 						formatInt(m.Incarnation),
 						m.Zone,
 						formatMicros(m.LastContactUS),
@@ -299,7 +300,7 @@ func newMembersCmd(con *console) *cobra.Command {
 					},
 				)
 			}
-			printTableByCell(w, "NAME ID GOSSIP STATE VOTER INCARNATION ZONE LAST_CONTACT ENDPOINT VERSION", rows)
+			printTableByCell(w, "NAME ID GOSSIP STATE VOTER LEADER INCARNATION ZONE LAST_CONTACT ENDPOINT VERSION", rows)
 		})
 	}))
 }

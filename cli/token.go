@@ -60,7 +60,7 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 	cmd.Flags().
 		Var((*sizeFlag)(&req.Limits.Bytes), "bytes", "of a back end or an app: how much these sessions may hold, such as 10GiB (0: no limit)")
 	cmd.Flags().
-		Var((*sizeFlag)(&req.Limits.Rate), "rate", "of a back end: the work that it may cause at a node in a second, as for start --user-rate (0: no limit)")
+		Var((*sizeFlag)(&req.Limits.Rate), "rate", "of a back end: the work that it may cause at a node in a second, as for the setting user-rate (0: no limit)")
 	cmd.Flags().DurationVar(&req.Life, "ttl", 0, "how long it is valid, at least 1s (default: until it is revoked)")
 	return cmd
 }

@@ -45,13 +45,13 @@ groups:
         annotations: { summary: "There were {{ printf \"%.0f\" $value }} elections in 15 minutes, and writes waited for each. Look at processors, disks and the network; on busy machines, start the nodes with --profile wan." }
       - alert: BatonIsFull
         expr: max by (job, cell) (baton_byte_budget_bytes{what="used"}) / max by (job, cell) (baton_byte_budget_bytes{what="limit"}) > 0.8
-        annotations: { summary: "Over 80 % of the byte budget is used. Past it writes are refused: see baton limits set --help." }
+        annotations: { summary: "Over 80 % of the byte budget is used. Past it writes are refused: see baton settings set --help." }
       - alert: BatonDiskBudgetIsFull
         expr: max by (job, cell) (baton_disk_budget_bytes{what="used"}) / max by (job, cell) (baton_disk_budget_bytes{what="limit"}) > 0.8
-        annotations: { summary: "Over 80 % of the disk budget is used. Past it writes are refused: see baton limits set --help." }
+        annotations: { summary: "Over 80 % of the disk budget is used. Past it writes are refused: see baton settings set --help." }
       - alert: BatonKeysAreFull
         expr: max by (job, cell, prefix) (baton_key_quota_bytes{what="used"}) / max by (job, cell, prefix) (baton_key_quota_bytes{what="limit"}) > 0.8
-        annotations: { summary: "The Redis keys {{ $labels.prefix }}* use over 80 % of their limit. Past it writes are refused: see baton limits set --help." }
+        annotations: { summary: "The Redis keys {{ $labels.prefix }}* use over 80 % of their limit. Past it writes are refused: see baton settings set --help." }
       - alert: BatonDiskIsFull # without room for a second database, which a snapshot or a repair brings, and for the reserve
         expr: baton_disk_free_bytes - baton_database_bytes < 1.5e9
         annotations: { summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left beside a second database. When 1 GiB is free, the node steps aside." }
@@ -168,7 +168,7 @@ groups:
       - alert: BatonBackupIsPaused
         expr: max by (job) (baton_backup_paused) > 0
         for: 1m
-        annotations: { summary: "A lock-out has paused the backups: check baton snapshot policy, and set it again." }
+        annotations: { summary: "A lock-out has paused the backups: check baton settings, and set it again." }
       - alert: BatonCertificateEnds
         expr: baton_certificate_end_timestamp_seconds - time() < 14 * 86400
         annotations: { summary: "The certificate of the {{ $labels.of }} at {{ $labels.instance }} ends within two weeks: run baton pki renew, and copy it to the node." }

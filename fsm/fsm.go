@@ -38,6 +38,8 @@ type FSM struct {
 
 	backlog   backlog
 	restoring atomic.Bool
+	// tuning is that of the state. It is a copy, because every request reads it, also within View.
+	tuning atomic.Pointer[wire.Tuning]
 
 	subs subscribers[store.Event]
 	keys subscribers[store.KeyEvent]
@@ -116,6 +118,7 @@ func (f *FSM) applyEntry(index uint64, e *wire.Entry, apply applyFunc) ([]*wire.
 			"its data directory and let it join again under a new id.", index, last))
 	}
 	results, events := apply(f.store, index, e)
+	f.tuning.Store(f.store.Cluster().GetTuning())
 	f.hashes.add(point{index, f.store.Hash()})
 	return results, events, f.store.TakeKeyEvents()
 }
@@ -187,6 +190,9 @@ func (f *FSM) View(fn func(*store.Reader)) {
 	defer f.mu.RUnlock()
 	fn(f.store.Reader)
 }
+
+// Tuning is the wire.TuningSource of this replica.
+func (f *FSM) Tuning() *wire.Tuning { return f.tuning.Load() }
 
 // Store returns the state, for changes outside the log. Raft must not be running.
 func (f *FSM) Store() *store.Store { return f.store }

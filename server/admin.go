@@ -56,6 +56,8 @@ func (n *Node) openOperator(context.Context) error {
 		Log:               n.cfg.Log,
 		CloseLife:         n.backend.CloseLife,
 		ForgetAfter:       n.cfg.ReplaceDeadAfter,
+		Tuning: n.tuning(),
+		OwnTuning: n.cfg.ownTuning(),
 		Cells:             n.cells,
 		CellStats:         n.cellLeader.Stats,
 		KeepReserve:       n.keepReserve,

@@ -37,7 +37,7 @@ func (o policyOffer) try(ctx context.Context) bool {
 	if store.PolicyWithFlags(policy, o.flags) == policy {
 		if parts := differences(o.flags, policy); len(parts) > 0 {
 			o.log.Warn(
-				"the cluster's backup policy differs from this node's settings, and stays: correct the settings, or use `baton snapshot policy set`",
+				"the cluster's backup policy differs from this node's settings, and stays: correct the settings, or use `baton settings set`",
 				"differs_in",
 				parts,
 			)

@@ -27,6 +27,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/steady"
@@ -34,6 +35,7 @@ import (
 	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/internal/observe/monitor"
+	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -117,6 +119,12 @@ type Config struct {
 	Cell string
 	// NonVoter makes this node own sessions without voting in Raft.
 	NonVoter bool
+	// Tuning gives settings of the cluster their first values: this node sets each field for which the cluster has no
+	// value yet, once the cluster has feature level 3. [admin.Client.SetLimits] changes the values later.
+	//
+	// The fields TargetVoters, ReplaceDeadAfter, NoSpreading, ConfirmedReads, SleepAfter, HandlerTimeout and UserRate of
+	// Config apply to this node alone, and only while neither the cluster nor Tuning has a value.
+	Tuning admin.Tuning
 	// TargetVoters is the number of voters that this node maintains while it
 	// leads; further servers replicate the log as spares. The default is three,
 	// or Expect if that is larger.
@@ -279,6 +287,9 @@ func (c Config) check() (Config, error) {
 	need(c.Backups == nil || c.Backups.Check() == nil, "Backups needs To, and values within their bounds: see Backups.Check")
 	_, hasTexts := c.BackupKeys.Texts()
 	need(hasTexts && len(c.BackupKeys) <= wire.BackupKeysMax, "BackupKeys must be at most 8 keys from backup.ParsePublicKeys")
+	if err := operator.TuningRow(c.Tuning).Check(); err != nil {
+		faults = append(faults, wire.AsError(err).Message)
+	}
 	for _, a := range c.Join {
 		need(env.IsHostPort(a), "Join holds "+strconv.Quote(a)+", which is not host:port")
 	}
@@ -304,6 +315,7 @@ func (c *Config) setDefaults() {
 	if c.UserRate == 0 {
 		c.UserRate = UserRateDefault
 	}
+	c.adoptTuning()
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}

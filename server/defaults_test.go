@@ -42,7 +42,7 @@ func TestDefaultsOfAnUpgradedCluster(t *testing.T) {
 	}
 	st, err := op.Status(m.ctx)
 	rig.Must(t, err)
-	for _, command := range []string{"baton limits set identity-sessions 10000", "baton limits set identity-bytes 1024MiB"} {
+	for _, command := range []string{"baton settings set identity-sessions=10000", "baton settings set identity-bytes=1024MiB"} {
 		if !slices.ContainsFunc(st.Advice(), func(line string) bool { return strings.HasSuffix(line, command) }) {
 			t.Errorf("the advice lacks %q: %q", command, st.Advice())
 		}

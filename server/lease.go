@@ -21,7 +21,7 @@ import (
 // With ConfirmedReads it returns false; the lease is still renewed, or the
 // worker would be fenced.
 func (n *Node) readLease(incarnation uint64) (time.Duration, bool) {
-	if n.cfg.ConfirmedReads || n.keeper == nil { // the worker is constructed before the keeper
+	if n.keeper == nil || n.tuning().ConfirmedReads(n.cfg.ConfirmedReads) { // the worker is constructed before the keeper
 		return 0, false
 	}
 	return n.keeper.LeaseLeft(incarnation)

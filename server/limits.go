@@ -15,7 +15,7 @@ import (
 
 // clusterLimit is a cluster-wide limit that a node's configuration can set.
 type clusterLimit struct {
-	name       string // the name of its command-line flag
+	name       string // as in `baton settings`
 	configured uint64 // 0: not set
 	initial    uint64 // the default of a new cluster
 	inForce    func(*store.Reader) uint64
@@ -51,7 +51,7 @@ func clusterLimits(cfg Config) []clusterLimit {
 }
 
 // limitsFile is the file in the data directory that records the limits with
-// which the node last started, keyed by flag name.
+// which the node last started, keyed by name.
 const limitsFile = "limits.json"
 
 // rememberLimits records the limits of a restored cluster as if its first node had been
@@ -76,7 +76,7 @@ const (
 
 // resolveLimit compares a configured limit with the limit in force. A flag that changed since
 // the last start changes the cluster's limit. An unchanged flag does not undo a later `baton
-// limits set`. A new node may change only a limit that still has its default.
+// settings set`. A new node may change only a limit that still has its default.
 func resolveLimit(configured, last, inForce, initial uint64, remembered, isNew bool) limitAction {
 	switch {
 	case configured == 0 || configured == inForce:
@@ -113,23 +113,20 @@ func (n *Node) applyLimits(ctx context.Context) error {
 				}
 			} else if _, err := n.cells.Propose(ctx, wire.FirstCell, cmd); err != nil { // a node starts while the first cell is down
 				n.cfg.Log.Warn(
-					"the limit may be unchanged: use `baton limits set` later, or restart this node",
+					"the limit may be unchanged: use `baton settings set` later, or restart this node",
 					append(attrs, "err", err)...)
 				configured[l.name] = last[l.name]
 			}
 		case limitIsOlder:
 			n.cfg.Log.Warn(
-				"a limit of the cluster was changed since it was configured here, and stays: correct this node's configuration, or use `baton limits set`",
+				"a limit of the cluster was changed since it was configured here, and stays: correct this node's configuration, or use `baton settings set`",
 				attrs...)
 		case limitClashes:
 			return wire.Errorf(
 				wire.Code_BAD_REQUEST,
-				"the cluster's %s is %s, not %s: start the new node without --%s, and change the cluster's with `baton limits set %s %s`",
+				"the cluster's %s is %s, not %s: start the new node without that value, and change the cluster's with `baton settings set %[1]s=%[3]s`",
 				l.name,
 				l.readable(inForce),
-				l.readable(l.configured),
-				l.name,
-				l.name,
 				l.readable(l.configured),
 			)
 		}

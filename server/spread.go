@@ -10,17 +10,16 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 )
 
-// openSpreader constructs the spreader. It runs while this node leads, unless Config.NoSpreading is set.
+// openSpreader constructs the spreader. It runs while this node leads.
 func (n *Node) openSpreader(context.Context) error {
 	placement, _ := director.ParsePolicy(n.cfg.Placement) // Config.check has validated it
 	n.spreader = director.NewSpreader(director.SpreaderConfig{
+		Off: n.cfg.NoSpreading, Tuning: n.tuning(),
 		View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait, Alive: n.liveness.alive,
 		Survey:    func(ctx context.Context) ([]string, error) { return excludedFromSpreading(n.operator.Status(ctx)) },
 		Placement: placement, Clock: n.cfg.Clock, Rand: rand.Reader, Log: n.cfg.Log,
 	})
-	if !n.cfg.NoSpreading {
-		n.cluster.WhileLeader(n.spreader.Run)
-	}
+	n.cluster.WhileLeader(n.spreader.Run)
 	return nil
 }
 

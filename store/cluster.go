@@ -64,12 +64,12 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), cmp.Or(c.GetDiskBudget(), old.GetDiskBudget()),
 		old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()), cmp.Or(c.GetEraseWithinUs(), old.GetEraseWithinUs()),
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
+		c.GetFirstTuning().With(old.GetTuning()).With(c.GetTuning()),
 	}
 	switch {
-	case cmp.Or(c.GetByteBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil,
-		len(keys.GetPrefix()) > wire.KeyBytesMax:
+	case !namesLimit(c), len(keys.GetPrefix()) > wire.KeyBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
-	case !isValidEraseWithin(c.GetEraseWithinUs()):
+	case !isValidEraseWithin(c.GetEraseWithinUs()), next.tuning.Check() != nil:
 		res.Code = wire.Code_BAD_REQUEST
 	case keys != nil && !tx.Keyspace().SetQuota(keys):
 		res.Code = wire.Code_TOO_MANY
@@ -80,16 +80,28 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 	}
 }
 
+// namesLimit reports whether the command has a value for any limit.
+func namesLimit(c *wire.SetLimits) bool {
+	return cmp.Or(c.GetByteBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) != 0 ||
+		c.GetIdentityQuota() != nil || c.GetAddressQuota() != nil || c.GetKeyQuota() != nil ||
+		c.GetTuning() != nil || c.GetFirstTuning() != nil
+}
+
+// AllowsTuning reports whether the feature level of all cells allows a wire.Tuning. A cell below that level could not
+// copy the settings.
+func AllowsTuning(st *Reader) bool { return haveAllCellsLevel(st, wire.TuningLevel) }
+
 func isValidEraseWithin(us uint64) bool {
 	return us == 0 || uint64(wire.EraseWithinMin.Microseconds()) <= us && us <= uint64(wire.EraseWithinMax.Microseconds())
 }
 
 // limits holds the cluster-wide limits that are stored in wire.ClusterRow: the budgets, the length of leases, the size
-// of a session's collections, the deadline for erasing deleted data, and the quotas for each identity and client
-// address.
+// of a session's collections, the deadline for erasing deleted data, the quotas for each identity and client address,
+// and the tuning of the nodes.
 type limits struct {
 	byteBudget, diskBudget, leaseUS, itemBytesMax, eraseWithinUS uint64
 	identity, address                                            *wire.Quota
+	tuning *wire.Tuning
 }
 
 // set stores the limits in the replicated state, and reports whether any of them has changed. A quota whose fields are
@@ -102,12 +114,14 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 	}
 	old := tx.Cluster()
 	if old.ByteBudget == l.byteBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
-		old.EraseWithinUs == l.eraseWithinUS && proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) {
+		old.EraseWithinUs == l.eraseWithinUS && proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) &&
+ proto.Equal(old.Tuning, l.tuning) {
 		return false
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ByteBudget, row.LeaseUs, row.IdentityQuota, row.AddressQuota = l.byteBudget, l.leaseUS, l.identity, l.address
 		row.DiskBudget, row.ItemBytesMax, row.EraseWithinUs = l.diskBudget, l.itemBytesMax, l.eraseWithinUS
+		row.Tuning = l.tuning
 	})
 	return true
 }

@@ -80,14 +80,20 @@ func (v *Voters) WakeAutopilot() {
 	}
 }
 
-// wantedVoters returns how many servers should vote. That is Config.TargetVoters if Config.TargetFixed is set.
-// Otherwise a group keeps a higher number that this leader has seen: with five voters and a target of three, the result
-// is five.
+// wantedVoters returns how many servers should vote. That is the cluster's setting if it has one, or else
+// Config.TargetVoters. Unless Config.TargetFixed is set, a higher number that this leader has seen replaces
+// Config.TargetVoters: with five voters and a target of three, the result is five.
 func (v *Voters) wantedVoters() int {
-	if v.g.cfg.TargetFixed {
-		return v.g.cfg.TargetVoters
+	own := v.g.cfg.TargetVoters
+	if !v.g.cfg.TargetFixed {
+		own = max(own, int(v.votersSeen.Load()))
 	}
-	return max(v.g.cfg.TargetVoters, int(v.votersSeen.Load()))
+	return v.g.cfg.Tuning.TargetVoters(own)
+}
+
+// replaceAfter returns how long a voter must be dead before it is replaced. A negative result means never.
+func (v *Voters) replaceAfter() time.Duration {
+	return v.g.cfg.Tuning.ReplaceDeadAfter(v.g.cfg.ReplaceAfter)
 }
 
 // observeVoters updates a.dead, the record of which voters seem dead and since when, and Voters.votersSeen. A voter
@@ -136,7 +142,7 @@ func OddVoters(n int) int { return (n - 1) | 1 }
 // the autopilot should check again after a shorter pause.
 func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending bool, err error) {
 	missing, surplus := v.Count() < v.wantedVoters(), v.Count() > v.wantedVoters()
-	if !missing && (len(a.dead) == 0 || v.g.cfg.ReplaceAfter < 0) {
+	if !missing && (len(a.dead) == 0 || v.replaceAfter() < 0) {
 		return false, a.spreadVotes(ctx, v)
 	}
 	spares := v.findSpares(ctx, "")
@@ -176,7 +182,7 @@ func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending b
 // Normally a voter must have been dead for Config.ReplaceAfter, and the last demotion must be Timings.VoterPace ago.
 // Neither wait applies if fresh is true, which means that a new server has joined, probably as the replacement.
 func (a *autopilot) replaceableVoter(v *Voters, fresh bool) (id string) {
-	now, after := v.g.cfg.Clock.Now(), v.g.cfg.ReplaceAfter
+	now, after := v.g.cfg.Clock.Now(), v.replaceAfter()
 	if fresh {
 		after = 0
 	} else if now < a.next {

@@ -40,7 +40,7 @@ type leaderLease struct {
 // before the leader sent the requests with which a majority has now confirmed its term. extendLease does nothing if
 // Config.ConfirmedReads is set, or if the state machine does not use the leader lease.
 func (g *Group) extendLease(r *Term, begun time.Duration) {
-	if !g.cfg.ConfirmedReads && g.fsm.UsesLeaderLease() {
+	if !g.cfg.Tuning.ConfirmedReads(g.cfg.ConfirmedReads) && g.fsm.UsesLeaderLease() {
 		r.lease.until.Store(int64(begun + leaderLeaseTime))
 	}
 }

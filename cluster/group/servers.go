@@ -385,7 +385,7 @@ func (v *Voters) CountVotes(ctx context.Context, missingVotes func(voters int) i
 			}
 		}
 	}
-	if v.g.cfg.ReplaceAfter < 0 {
+	if v.replaceAfter() < 0 {
 		silent = 0
 	}
 	open := max(v.wantedVoters()-voters, 0)

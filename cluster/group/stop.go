@@ -52,7 +52,7 @@ func (v *Voters) requestSecureQuorum(ctx context.Context) error {
 // non-voters, one at a time, until a majority of the voters will keep running or no non-voter is left. It does nothing
 // if Config.ReplaceAfter is negative.
 func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire.VotesResp, error) {
-	for v.g.cfg.ReplaceAfter >= 0 {
+	for v.replaceAfter() >= 0 {
 		switch {
 		case v.g.LeaderTerm() == nil:
 			_, leader := v.g.Leader()

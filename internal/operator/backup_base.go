@@ -13,7 +13,7 @@ func (b backupPolicy) requestBase(ctx context.Context, _ struct{}) (admin.BaseRe
 	var progress *wire.ArchiveProgress
 	b.cfg.State.View(func(st *store.Reader) { progress = st.Archive() })
 	if progress == nil {
-		return admin.BaseRequest{}, wire.Errorf(wire.Code_BAD_REQUEST, "the cluster uploads no backups: see `baton snapshot policy`")
+		return admin.BaseRequest{}, wire.Errorf(wire.Code_BAD_REQUEST, "the cluster uploads no backups: see `baton settings`")
 	}
 	note := &wire.NoteArchive{Epoch: progress.GetEpoch(), Kind: &wire.NoteArchive_BaseWanted{BaseWanted: true}}
 	res, err := b.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_NoteArchive{NoteArchive: note}})

@@ -97,7 +97,7 @@ func (c cellBackups) checkEncrypted(content *bufio.Reader, addr string) error {
 	if len(keys) > 0 && !backup.IsEncrypted(content) {
 		return wire.Errorf(
 			wire.Code_BAD_REQUEST,
-			"the node at %s does not encrypt its backups: its cell lacks the backup policy so far, or it needs --backup-encrypt-to",
+			"the node at %s does not encrypt its backups: its cell lacks the backup policy so far, or the setting backup-encrypt-to has no key",
 			addr,
 		)
 	}

@@ -25,7 +25,7 @@ type forgetter struct {
 // session, is fenced or has never registered, and has been dead for Config.ForgetAfter.
 func (o *Operator) ForgetDeadNodes(ctx context.Context) {
 	f := forgetter{cfg: &o.cfg}
-	for o.cfg.ForgetAfter >= 0 && env.Sleep(ctx, o.cfg.Clock, forgetInterval) == nil {
+	for env.Sleep(ctx, o.cfg.Clock, forgetInterval) == nil {
 		for _, id := range f.findOverdue() {
 			f.forget(ctx, id)
 		}
@@ -36,6 +36,7 @@ func (o *Operator) ForgetDeadNodes(ctx context.Context) {
 // time as a dead voter counts.
 func (f *forgetter) findOverdue() (ids []string) {
 	now, dead := f.cfg.Clock.Now(), map[string]time.Duration{}
+	after := f.cfg.Tuning.ReplaceDeadAfter(f.cfg.ForgetAfter)
 	for _, s := range f.cfg.Group.Servers() {
 		if alive, known := f.cfg.Alive(s.ID); alive || !known {
 			continue
@@ -45,7 +46,7 @@ func (f *forgetter) findOverdue() (ids []string) {
 			since = now
 		}
 		dead[s.ID] = since
-		if !s.Voter && now-since >= f.cfg.ForgetAfter {
+		if !s.Voter && after >= 0 && now-since >= after {
 			ids = append(ids, s.ID)
 		}
 	}

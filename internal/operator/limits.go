@@ -2,8 +2,8 @@ package operator
 
 import (
 	"context"
-	"fmt"
 	"slices"
+	"time"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/raft/lease"
@@ -21,6 +21,8 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
 		out.SessionItems = st.ItemBytesMax()
 		out.EraseWithinUS = st.EraseWithin().Microseconds()
+		out.Tuning = describeTuning(st.Cluster().GetTuning())
+		out.OwnTuning = o.cfg.OwnTuning
 		identity, address := st.Quotas()
 		out.Identity, out.Address = quotaOf(identity), quotaOf(address)
 		keys, used := st.KeyQuotas()
@@ -31,29 +33,47 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 	return out, nil
 }
 
+// checkLimits returns an error for a change that the store would refuse. A change takes several commands, and must not
+// be applied in part because of one wrong value.
+func (o *Operator) checkLimits(c admin.LimitsChange) error {
+	isOutside := func(us int64, low, high time.Duration) bool {
+		return us != 0 && (us < low.Microseconds() || us > high.Microseconds())
+	}
+	var allowsTuning bool
+	o.cfg.State.View(func(st *store.Reader) { allowsTuning = store.AllowsTuning(st) })
+	switch {
+	case c == admin.LimitsChange{By: c.By}:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
+	case isOutside(c.LeaseUS, lease.TMin, lease.TMax):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a lease lasts %v to %v", lease.TMin, lease.TMax)
+	case isOutside(c.EraseWithinUS, wire.EraseWithinMin, wire.EraseWithinMax):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "erase-within is from %v to %v", wire.EraseWithinMin, wire.EraseWithinMax)
+	case c.Tuning != admin.Tuning{} && !allowsTuning:
+		return wire.Errorf(
+			wire.Code_UPGRADE_NOT_FINAL,
+			"the settings of the nodes' behaviour need feature level %d in all cells: run `baton upgrade finalize`",
+			wire.TuningLevel,
+		)
+	}
+	return TuningRow(c.Tuning).Check()
+}
+
 func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {
-	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.LeaseUS == 0 && c.SessionItems == 0 && c.EraseWithinUS == 0 && c.Identity == nil &&
-		c.Address == nil &&
-		c.Keys == nil {
-		return admin.Limits{}, wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
+	if err := o.checkLimits(c); err != nil {
+		return admin.Limits{}, err
 	}
-	if c.ByteBudget != 0 || c.DiskBudget != 0 {
-		set := &wire.SetLimits{ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, By: c.By}
-		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "a budget must be positive"); err != nil {
-			return admin.Limits{}, err
+	const refused = "the cell has refused the change: see `baton status`"
+	if tuning := TuningRow(c.Tuning); c.ByteBudget != 0 || c.DiskBudget != 0 || c.EraseWithinUS != 0 || tuning != nil {
+		set := &wire.SetLimits{
+			ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, EraseWithinUs: uint64(c.EraseWithinUS), Tuning: tuning, By: c.By,
 		}
-	}
-	if c.LeaseUS > 0 {
-		set := &wire.SetLease{LeaseUs: uint64(c.LeaseUS), By: c.By}
-		cmd := &wire.Command{Kind: &wire.Command_SetLease{SetLease: set}}
-		if err := o.proposeOne(ctx, cmd, fmt.Sprintf("a lease lasts %v to %v", lease.TMin, lease.TMax)); err != nil {
-			return admin.Limits{}, err
-		}
-	}
-	if c.EraseWithinUS != 0 {
-		set := &wire.SetLimits{EraseWithinUs: uint64(c.EraseWithinUS), By: c.By}
-		refused := fmt.Sprintf("erase-within is from %v to %v", wire.EraseWithinMin, wire.EraseWithinMax)
 		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, refused); err != nil {
+			return admin.Limits{}, err
+		}
+	}
+	if c.LeaseUS != 0 {
+		set := &wire.SetLease{LeaseUs: uint64(c.LeaseUS), By: c.By}
+		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLease{SetLease: set}}, refused); err != nil {
 			return admin.Limits{}, err
 		}
 	}
@@ -64,6 +84,37 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 	}
 	o.cfg.Cells.SpreadSettings(ctx)
 	return o.getLimits(ctx, struct{}{})
+}
+
+// TuningRow converts t to its format in the log. It returns nil if no field of t is set.
+func TuningRow(t admin.Tuning) *wire.Tuning {
+	if t == (admin.Tuning{}) {
+		return nil
+	}
+	return &wire.Tuning{
+		TargetVoters: t.TargetVoters,
+		ReplaceDeadAfterUs: t.ReplaceDeadAfterUS,
+		SleepAfterUs: t.SleepAfterUS,
+		HandlerTimeoutUs: t.HandlerTimeoutUS,
+		UserRate: t.UserRate,
+		Spread: t.Spread,
+		ConfirmedReads: t.ConfirmedReads,
+	}
+}
+
+func describeTuning(t *wire.Tuning) admin.Tuning {
+	if t == nil {
+		return admin.Tuning{}
+	}
+	return admin.Tuning{
+		TargetVoters: t.TargetVoters,
+		ReplaceDeadAfterUS: t.ReplaceDeadAfterUs,
+		SleepAfterUS: t.SleepAfterUs,
+		HandlerTimeoutUS: t.HandlerTimeoutUs,
+		UserRate: t.UserRate,
+		Spread: t.Spread,
+		ConfirmedReads: t.ConfirmedReads,
+	}
 }
 
 // adviseQuota returns admin.Status.AdvisedQuota.

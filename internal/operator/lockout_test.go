@@ -28,7 +28,7 @@ var aftermaths = map[string]aftermath{
 	admin.MethodCreateJoinToken.Path: {endedBy: "the token is removed, and the operator decides about its nodes"},
 	admin.MethodCreateOpenToken.Path: {endedBy: "the key ring is replaced", stays: "open-token"},
 	admin.MethodRotateKeys.Path:      {endedBy: "the key ring is replaced"},
-	admin.MethodSetBackupPolicy.Path: {endedBy: "the target and the keys are revoked", stays: "snapshot policy set"},
+	admin.MethodSetBackupPolicy.Path: {endedBy: "the target and the keys are revoked", stays: "settings set"},
 
 	admin.MethodBackup.Path:            {overBecause: "it reads, and its connection is closed"},
 	admin.MethodRequestBase.Path:       {overBecause: "it writes one base, as the policy says"},
@@ -56,7 +56,7 @@ var aftermaths = map[string]aftermath{
 	admin.MethodReplaceSecret.Path:  {stays: "session replace-secret"},
 	admin.MethodEndRestore.Path:     {stays: "session restore"},
 	admin.MethodCloseSession.Path:   {stays: "session close"},
-	admin.MethodSetLimits.Path:      {stays: "limits set"},
+	admin.MethodSetLimits.Path:      {stays: "settings set"},
 	admin.MethodDisconnect.Path:     {stays: "clients disconnect"},
 	admin.MethodLiftRevocation.Path: {stays: "clients allow"},
 	admin.MethodDrain.Path:          {stays: "drain"},

@@ -134,6 +134,10 @@ type Config struct {
 	Alive   func(id string) (alive, known bool)
 	// ForgetAfter is how long a node without a vote may be dead before it is removed. Negative: for ever.
 	ForgetAfter time.Duration
+	// Tuning overrides ForgetAfter. It may be nil.
+	Tuning wire.TuningSource
+	// OwnTuning is what this node follows where the cluster has set nothing. It is only reported.
+	OwnTuning admin.Tuning
 	// BackupKeys encrypts the backups that this node writes until the cluster's policy says otherwise. It may be empty.
 	BackupKeys backup.PublicKeys
 	// CheckBackupTarget fails unless this node can write to the target of a policy.

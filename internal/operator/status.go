@@ -329,8 +329,9 @@ func endpointOf(e *wire.Endpoint) admin.Endpoint {
 }
 
 func (o *Operator) listMembers() []admin.Member {
+	servers := o.cfg.Group.Servers()
 	voters := map[string]bool{}
-	for _, s := range o.cfg.Group.Servers() {
+	for _, s := range servers {
 		voters[s.ID] = s.Voter
 	}
 	seen := map[string]string{}
@@ -342,14 +343,22 @@ func (o *Operator) listMembers() []admin.Member {
 	}
 	out, cell := []admin.Member{}, o.cells.ownName()
 	for _, w := range o.cfg.Roster.Workers() {
-		m := admin.Member{
-			ID: w.GetId(), Name: w.GetName(), Cell: cell, Incarnation: w.GetIncarnation(), Zone: w.GetZone(), Voter: voters[w.GetId()],
-			Gossip: "unknown", State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
-		}
-		if g, ok := seen[w.GetId()]; ok {
-			m.Gossip, m.LastContactUS = g, max(contact[w.GetId()].Microseconds(), 0)
-		}
-		out = append(out, m)
+		out = append(out, admin.Member{
+			ID: w.GetId(), Name: w.GetName(), Incarnation: w.GetIncarnation(), Zone: w.GetZone(),
+			State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
+		})
+	}
+	for _, n := range o.unregisteredNodes(servers) {
+		out = append(out, admin.Member{ID: n.ID, Name: n.Name, State: n.State, Endpoint: n.Endpoint})
+	}
+	leaderID, _ := o.cfg.Group.Leader()
+	for i := range out {
+		m := &out[i]
+		m.Cell = cell
+		m.Voter = voters[m.ID]
+		m.Leader = m.ID == leaderID
+		m.Gossip = cmp.Or(seen[m.ID], "unknown")
+		m.LastContactUS = max(contact[m.ID].Microseconds(), 0)
 	}
 	return out
 }

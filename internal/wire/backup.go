@@ -56,7 +56,7 @@ func (p *BackupPolicy) Check() error {
 	case !slices.Contains([]string{"", SSEStoreKey, SSEKMS}, p.GetSse()):
 		return Errorf(Code_BAD_REQUEST, "the server-side encryption of backups must be %s, %s or none", SSEStoreKey, SSEKMS)
 	case p.GetSseKey() != "" && p.GetSse() != SSEKMS:
-		return Errorf(Code_BAD_REQUEST, "a key for server-side encryption needs sse=%s", SSEKMS)
+		return Errorf(Code_BAD_REQUEST, "a key for server-side encryption needs backup-sse=%s", SSEKMS)
 	case isTooLong(p.GetSseKey()) || !sseKeyPattern.MatchString(p.GetSseKey()):
 		return Errorf(Code_BAD_REQUEST, "the key for server-side encryption must be the id, alias or ARN of a key")
 	}

@@ -9136,6 +9136,8 @@ type SetLimits struct {
 	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"`                   // changes or adds the quota of one prefix
 	ItemBytesMax  uint64    `protobuf:"varint,160,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`    // as in ClusterRow; 0: unchanged
 	EraseWithinUs uint64    `protobuf:"varint,161,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"` // as in ClusterRow; 0: unchanged
+	Tuning        *Tuning   `protobuf:"bytes,170,opt,name=tuning,proto3" json:"tuning,omitempty"`                                       // the fields that are set replace the cluster's
+	FirstTuning   *Tuning   `protobuf:"bytes,171,opt,name=first_tuning,json=firstTuning,proto3" json:"first_tuning,omitempty"`          // the fields that are set apply only where the cluster has no value yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9221,6 +9223,109 @@ func (x *SetLimits) GetEraseWithinUs() uint64 {
 	return 0
 }
 
+func (x *SetLimits) GetTuning() *Tuning {
+	if x != nil {
+		return x.Tuning
+	}
+	return nil
+}
+
+func (x *SetLimits) GetFirstTuning() *Tuning {
+	if x != nil {
+		return x.FirstTuning
+	}
+	return nil
+}
+
+// Tuning holds the settings of the cluster that nodes follow, and that no rule of the store depends on. A field that is
+// 0 or absent is not set, and each node then follows its own configuration.
+type Tuning struct {
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	TargetVoters       uint32                 `protobuf:"varint,1,opt,name=target_voters,json=targetVoters,proto3" json:"target_voters,omitempty"`                       // in each cell
+	ReplaceDeadAfterUs int64                  `protobuf:"varint,2,opt,name=replace_dead_after_us,json=replaceDeadAfterUs,proto3" json:"replace_dead_after_us,omitempty"` // negative: never
+	SleepAfterUs       int64                  `protobuf:"varint,3,opt,name=sleep_after_us,json=sleepAfterUs,proto3" json:"sleep_after_us,omitempty"`                     // negative: never
+	HandlerTimeoutUs   int64                  `protobuf:"varint,4,opt,name=handler_timeout_us,json=handlerTimeoutUs,proto3" json:"handler_timeout_us,omitempty"`         // negative: no limit
+	UserRate           int64                  `protobuf:"varint,5,opt,name=user_rate,json=userRate,proto3" json:"user_rate,omitempty"`                                   // in bytes a second; negative: no limit
+	Spread             *bool                  `protobuf:"varint,6,opt,name=spread,proto3,oneof" json:"spread,omitempty"`
+	ConfirmedReads     *bool                  `protobuf:"varint,7,opt,name=confirmed_reads,json=confirmedReads,proto3,oneof" json:"confirmed_reads,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *Tuning) Reset() {
+	*x = Tuning{}
+	mi := &file_wire_log_proto_msgTypes[93]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Tuning) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Tuning) ProtoMessage() {}
+
+func (x *Tuning) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[93]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Tuning) GetTargetVoters() uint32 {
+	if x != nil {
+		return x.TargetVoters
+	}
+	return 0
+}
+
+func (x *Tuning) GetReplaceDeadAfterUs() int64 {
+	if x != nil {
+		return x.ReplaceDeadAfterUs
+	}
+	return 0
+}
+
+func (x *Tuning) GetSleepAfterUs() int64 {
+	if x != nil {
+		return x.SleepAfterUs
+	}
+	return 0
+}
+
+func (x *Tuning) GetHandlerTimeoutUs() int64 {
+	if x != nil {
+		return x.HandlerTimeoutUs
+	}
+	return 0
+}
+
+func (x *Tuning) GetUserRate() int64 {
+	if x != nil {
+		return x.UserRate
+	}
+	return 0
+}
+
+func (x *Tuning) GetSpread() bool {
+	if x != nil && x.Spread != nil {
+		return *x.Spread
+	}
+	return false
+}
+
+func (x *Tuning) GetConfirmedReads() bool {
+	if x != nil && x.ConfirmedReads != nil {
+		return *x.ConfirmedReads
+	}
+	return false
+}
+
 // Quota limits one identity, one client address or one API token. A zero field sets no limit.
 type Quota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9233,7 +9338,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9245,7 +9350,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9291,7 +9396,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9303,7 +9408,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9349,7 +9454,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9361,7 +9466,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9418,7 +9523,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9430,7 +9535,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9503,7 +9608,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9515,7 +9620,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9616,7 +9721,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9628,7 +9733,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9672,7 +9777,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9684,7 +9789,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9721,7 +9826,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9733,7 +9838,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9790,7 +9895,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9802,7 +9907,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9924,7 +10029,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9936,7 +10041,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9986,7 +10091,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9998,7 +10103,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10046,7 +10151,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10058,7 +10163,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10172,7 +10277,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10184,7 +10289,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10227,7 +10332,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10239,7 +10344,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10277,7 +10382,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10289,7 +10394,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10340,7 +10445,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10352,7 +10457,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10471,7 +10576,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10483,7 +10588,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10563,7 +10668,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10575,7 +10680,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10629,7 +10734,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10641,7 +10746,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10699,7 +10804,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10711,7 +10816,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10758,7 +10863,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10770,7 +10875,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10844,7 +10949,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10856,7 +10961,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11018,7 +11123,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11030,7 +11135,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11091,7 +11196,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11103,7 +11208,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11181,7 +11286,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11193,7 +11298,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11237,7 +11342,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11249,7 +11354,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11293,7 +11398,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11305,7 +11410,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11355,7 +11460,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11367,7 +11472,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11405,7 +11510,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11417,7 +11522,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11459,7 +11564,7 @@ type KeptBackupParts struct {
 
 func (x *KeptBackupParts) Reset() {
 	*x = KeptBackupParts{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11471,7 +11576,7 @@ func (x *KeptBackupParts) String() string {
 func (*KeptBackupParts) ProtoMessage() {}
 
 func (x *KeptBackupParts) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11499,7 +11604,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11511,7 +11616,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11543,7 +11648,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11555,7 +11660,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11602,7 +11707,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11614,7 +11719,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11668,7 +11773,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11680,7 +11785,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11736,7 +11841,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11748,7 +11853,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11777,7 +11882,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11789,7 +11894,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11826,13 +11931,14 @@ type ClusterRow struct {
 	WallClock     *WallClock             `protobuf:"bytes,200,opt,name=wall_clock,json=wallClock,proto3" json:"wall_clock,omitempty"`                // absent before the first SyncTime
 	ItemBytesMax  uint64                 `protobuf:"varint,220,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`    // bounds the items of one session; 0: ItemBytesDefault
 	EraseWithinUs uint64                 `protobuf:"varint,221,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"` // how long deleted data may stay in the files of a node; 0: EraseWithinDefault
+	Tuning        *Tuning                `protobuf:"bytes,222,opt,name=tuning,proto3" json:"tuning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11844,7 +11950,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11967,6 +12073,13 @@ func (x *ClusterRow) GetEraseWithinUs() uint64 {
 	return 0
 }
 
+func (x *ClusterRow) GetTuning() *Tuning {
+	if x != nil {
+		return x.Tuning
+	}
+	return nil
+}
+
 // WallClock relates log time to the voters' wall clocks.
 type WallClock struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -11983,7 +12096,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11995,7 +12108,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12071,7 +12184,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12083,7 +12196,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12139,7 +12252,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12151,7 +12264,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12230,7 +12343,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12242,7 +12355,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12334,7 +12447,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12346,7 +12459,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12389,7 +12502,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12401,7 +12514,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12497,7 +12610,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12509,7 +12622,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12663,7 +12776,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12675,7 +12788,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12710,7 +12823,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12722,7 +12835,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12766,7 +12879,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12778,7 +12891,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12863,7 +12976,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12875,7 +12988,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12925,7 +13038,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12937,7 +13050,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13068,7 +13181,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13080,7 +13193,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13395,7 +13508,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13407,7 +13520,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13605,7 +13718,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13617,7 +13730,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13800,7 +13913,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13812,7 +13925,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13850,7 +13963,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13862,7 +13975,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13915,7 +14028,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13927,7 +14040,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13984,7 +14097,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13996,7 +14109,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14040,7 +14153,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14052,7 +14165,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14189,7 +14302,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14201,7 +14314,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14231,7 +14344,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14243,7 +14356,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14284,7 +14397,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14296,7 +14409,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14319,7 +14432,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14331,7 +14444,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14377,7 +14490,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14389,7 +14502,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14447,7 +14560,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14459,7 +14572,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14510,7 +14623,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14522,7 +14635,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14583,7 +14696,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14595,7 +14708,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14746,6 +14859,7 @@ type Settings struct {
 	RevocationsSum uint64                 `protobuf:"varint,8,opt,name=revocations_sum,json=revocationsSum,proto3" json:"revocations_sum,omitempty"` // digest of the revocations that name no session
 	ItemBytesMax   uint64                 `protobuf:"varint,20,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`
 	EraseWithinUs  uint64                 `protobuf:"varint,21,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"`
+	Tuning         *Tuning                `protobuf:"bytes,22,opt,name=tuning,proto3" json:"tuning,omitempty"`
 	DiskBudget     uint64                 `protobuf:"varint,9,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	BackupPolicy   *BackupPolicy          `protobuf:"bytes,90,opt,name=backup_policy,json=backupPolicy,proto3" json:"backup_policy,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -14754,7 +14868,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14766,7 +14880,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14854,6 +14968,13 @@ func (x *Settings) GetEraseWithinUs() uint64 {
 	return 0
 }
 
+func (x *Settings) GetTuning() *Tuning {
+	if x != nil {
+		return x.Tuning
+	}
+	return nil
+}
+
 func (x *Settings) GetDiskBudget() uint64 {
 	if x != nil {
 		return x.DiskBudget
@@ -14880,7 +15001,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14892,7 +15013,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14946,7 +15067,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14958,7 +15079,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15058,7 +15179,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15070,7 +15191,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15121,7 +15242,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15133,7 +15254,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15218,7 +15339,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15230,7 +15351,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15268,7 +15389,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15280,7 +15401,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15327,7 +15448,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15339,7 +15460,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15447,7 +15568,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15459,7 +15580,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15514,7 +15635,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15526,7 +15647,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15596,7 +15717,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15608,7 +15729,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15679,7 +15800,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15691,7 +15812,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15726,7 +15847,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15738,7 +15859,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15776,7 +15897,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15788,7 +15909,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15839,7 +15960,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15851,7 +15972,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15888,7 +16009,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15900,7 +16021,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15935,7 +16056,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15947,7 +16068,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15975,7 +16096,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15987,7 +16108,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16009,7 +16130,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16021,7 +16142,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16054,7 +16175,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16066,7 +16187,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16121,7 +16242,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16133,7 +16254,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16184,7 +16305,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16196,7 +16317,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16246,7 +16367,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16258,7 +16379,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16363,7 +16484,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16375,7 +16496,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16407,7 +16528,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16419,7 +16540,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16469,7 +16590,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16481,7 +16602,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16512,7 +16633,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16524,7 +16645,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16570,7 +16691,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16582,7 +16703,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16634,7 +16755,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16646,7 +16767,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16691,7 +16812,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16703,7 +16824,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16745,7 +16866,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16757,7 +16878,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16837,7 +16958,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16849,7 +16970,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16884,7 +17005,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16896,7 +17017,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16918,7 +17039,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16930,7 +17051,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16959,7 +17080,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16971,7 +17092,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17007,7 +17128,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17019,7 +17140,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17097,7 +17218,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17109,7 +17230,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17905,7 +18026,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\fR\x04user\"Q\n" +
 	"\vKeyAnswered\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x120\n" +
-	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xde\x02\n" +
+	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xc9\x03\n" +
 	"\tSetLimits\x12\x1f\n" +
 	"\vbyte_budget\x18\x01 \x01(\x04R\n" +
 	"byteBudget\x12\x0e\n" +
@@ -17916,7 +18037,19 @@ const file_wire_log_proto_rawDesc = "" +
 	"\raddress_quota\x18\x8e\x01 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x125\n" +
 	"\tkey_quota\x18\x8f\x01 \x01(\v2\x17.baton.wire.v1.KeyQuotaR\bkeyQuota\x12%\n" +
 	"\x0eitem_bytes_max\x18\xa0\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
-	"\x0ferase_within_us\x18\xa1\x01 \x01(\x04R\reraseWithinUs\"O\n" +
+	"\x0ferase_within_us\x18\xa1\x01 \x01(\x04R\reraseWithinUs\x12.\n" +
+	"\x06tuning\x18\xaa\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x129\n" +
+	"\ffirst_tuning\x18\xab\x01 \x01(\v2\x15.baton.wire.v1.TuningR\vfirstTuning\"\xbb\x02\n" +
+	"\x06Tuning\x12#\n" +
+	"\rtarget_voters\x18\x01 \x01(\rR\ftargetVoters\x121\n" +
+	"\x15replace_dead_after_us\x18\x02 \x01(\x03R\x12replaceDeadAfterUs\x12$\n" +
+	"\x0esleep_after_us\x18\x03 \x01(\x03R\fsleepAfterUs\x12,\n" +
+	"\x12handler_timeout_us\x18\x04 \x01(\x03R\x10handlerTimeoutUs\x12\x1b\n" +
+	"\tuser_rate\x18\x05 \x01(\x03R\buserRate\x12\x1b\n" +
+	"\x06spread\x18\x06 \x01(\bH\x00R\x06spread\x88\x01\x01\x12,\n" +
+	"\x0fconfirmed_reads\x18\a \x01(\bH\x01R\x0econfirmedReads\x88\x01\x01B\t\n" +
+	"\a_spreadB\x12\n" +
+	"\x10_confirmed_reads\"O\n" +
 	"\x05Quota\x12\x1a\n" +
 	"\bsessions\x18\x01 \x01(\x04R\bsessions\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x14\n" +
@@ -18161,7 +18294,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xa9\x05\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xd9\x05\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
@@ -18184,7 +18317,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\x12%\n" +
 	"\x0eitem_bytes_max\x18\xdc\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
-	"\x0ferase_within_us\x18\xdd\x01 \x01(\x04R\reraseWithinUs\"\xf8\x01\n" +
+	"\x0ferase_within_us\x18\xdd\x01 \x01(\x04R\reraseWithinUs\x12.\n" +
+	"\x06tuning\x18\xde\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\"\xf8\x01\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -18484,7 +18618,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xe6\x04\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\x95\x05\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
@@ -18500,7 +18634,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"key_quotas\x18\a \x03(\v2\x17.baton.wire.v1.KeyQuotaR\tkeyQuotas\x12'\n" +
 	"\x0frevocations_sum\x18\b \x01(\x04R\x0erevocationsSum\x12$\n" +
 	"\x0eitem_bytes_max\x18\x14 \x01(\x04R\fitemBytesMax\x12&\n" +
-	"\x0ferase_within_us\x18\x15 \x01(\x04R\reraseWithinUs\x12\x1f\n" +
+	"\x0ferase_within_us\x18\x15 \x01(\x04R\reraseWithinUs\x12-\n" +
+	"\x06tuning\x18\x16 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x12\x1f\n" +
 	"\vdisk_budget\x18\t \x01(\x04R\n" +
 	"diskBudget\x12@\n" +
 	"\rbackup_policy\x18Z \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\fbackupPolicy\"x\n" +
@@ -18794,7 +18929,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 195)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 196)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -18902,111 +19037,112 @@ var file_wire_log_proto_goTypes = []any{
 	(*KeyWriter)(nil),         // 103: baton.wire.v1.KeyWriter
 	(*KeyAnswered)(nil),       // 104: baton.wire.v1.KeyAnswered
 	(*SetLimits)(nil),         // 105: baton.wire.v1.SetLimits
-	(*Quota)(nil),             // 106: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 107: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 108: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 109: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 110: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 111: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 112: baton.wire.v1.Maker
-	(*Trust)(nil),             // 113: baton.wire.v1.Trust
-	(*Credential)(nil),        // 114: baton.wire.v1.Credential
-	(*Succession)(nil),        // 115: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 116: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 117: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 118: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 119: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 120: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 121: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 122: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 123: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 124: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 125: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 126: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 127: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 128: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 129: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 130: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 131: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 132: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 133: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 134: baton.wire.v1.LockOut
-	(*KeptBackupParts)(nil),   // 135: baton.wire.v1.KeptBackupParts
-	(*RevokeAPIToken)(nil),    // 136: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 137: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 138: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 139: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 140: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 141: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 142: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 143: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 144: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 145: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 146: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 147: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 148: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 149: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 150: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 151: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 152: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 153: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 154: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 155: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 156: baton.wire.v1.Migration
-	(*Job)(nil),               // 157: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 158: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 159: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 160: baton.wire.v1.Revocation
-	(*Row)(nil),               // 161: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 162: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 163: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 164: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 165: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 166: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 167: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 168: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 169: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 170: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 171: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 172: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 173: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 174: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 175: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 176: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 177: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 178: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 179: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 180: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 181: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 182: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 183: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 184: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 185: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 186: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 187: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 188: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 189: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 190: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 191: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 192: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 193: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 194: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 195: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 196: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 197: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 198: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 199: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 200: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 201: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 202: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 203: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 204: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 205: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 206: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 207: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 208: baton.wire.v1.Code
-	(*Login)(nil),             // 209: baton.wire.v1.Login
-	(Permission)(0),           // 210: baton.wire.v1.Permission
+	(*Tuning)(nil),            // 106: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 107: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 108: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 109: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 110: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 111: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 112: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 113: baton.wire.v1.Maker
+	(*Trust)(nil),             // 114: baton.wire.v1.Trust
+	(*Credential)(nil),        // 115: baton.wire.v1.Credential
+	(*Succession)(nil),        // 116: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 117: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 118: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 119: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 120: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 121: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 122: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 123: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 124: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 125: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 126: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 127: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 128: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 129: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 130: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 131: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 132: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 133: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 134: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 135: baton.wire.v1.LockOut
+	(*KeptBackupParts)(nil),   // 136: baton.wire.v1.KeptBackupParts
+	(*RevokeAPIToken)(nil),    // 137: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 138: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 139: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 140: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 141: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 142: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 143: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 144: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 145: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 146: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 147: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 148: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 149: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 150: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 151: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 152: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 153: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 154: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 155: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 156: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 157: baton.wire.v1.Migration
+	(*Job)(nil),               // 158: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 159: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 160: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 161: baton.wire.v1.Revocation
+	(*Row)(nil),               // 162: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 163: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 164: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 165: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 166: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 167: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 168: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 169: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 170: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 171: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 172: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 173: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 174: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 175: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 176: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 177: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 178: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 179: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 180: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 181: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 182: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 183: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 184: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 185: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 186: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 187: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 188: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 189: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 190: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 191: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 192: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 193: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 194: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 195: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 196: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 197: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 198: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 199: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 200: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 201: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 202: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 203: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 204: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 205: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 206: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 207: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 208: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 209: baton.wire.v1.Code
+	(*Login)(nil),             // 210: baton.wire.v1.Login
+	(Permission)(0),           // 211: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -19040,73 +19176,73 @@ var file_wire_log_proto_depIdxs = []int32{
 	93,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
 	94,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
 	95,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	120, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	127, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	121, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	128, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
 	71,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
 	96,  // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	105, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	108, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	141, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	139, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	109, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	137, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	138, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	109, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	142, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	140, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	110, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	138, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	139, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	79,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
 	86,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	111, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	136, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	165, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	185, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	186, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	187, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	188, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	189, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	190, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	191, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	192, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	193, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	194, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	195, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	196, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	197, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	198, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	199, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	200, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	202, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	203, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	112, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	137, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	166, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	186, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	187, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	188, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	189, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	190, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	191, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	192, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	193, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	194, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	195, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	196, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	197, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	198, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	199, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	200, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	201, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	203, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	204, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	69,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
 	80,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	182, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	181, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	183, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	182, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
 	81,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
 	82,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	64,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
 	65,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
 	66,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	68,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	133, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	204, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	205, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	208, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	134, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	205, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	206, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	209, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	155, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	156, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	156, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	157, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	157, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	158, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	99,  // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	177, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	178, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	208, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	209, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	184, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	185, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	209, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	210, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
@@ -19114,7 +19250,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	54,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	208, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	209, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	41,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	42,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -19131,8 +19267,8 @@ var file_wire_log_proto_depIdxs = []int32{
 	39,  // 119: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
 	54,  // 120: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
 	50,  // 121: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	208, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	208, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	209, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	209, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
 	47,  // 124: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
 	48,  // 125: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
 	1,   // 126: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
@@ -19162,7 +19298,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	31,  // 150: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
 	52,  // 151: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
 	33,  // 152: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	160, // 153: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	161, // 153: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
 	39,  // 154: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
 	18,  // 155: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
 	88,  // 156: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
@@ -19188,155 +19324,159 @@ var file_wire_log_proto_depIdxs = []int32{
 	5,   // 176: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	87,  // 177: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	5,   // 178: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	208, // 179: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	112, // 180: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	209, // 179: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	113, // 180: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
 	97,  // 181: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	8,   // 182: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	208, // 183: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	209, // 183: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	98,  // 184: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	98,  // 185: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
 	102, // 186: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
 	104, // 187: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
 	99,  // 188: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	106, // 189: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 190: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	107, // 191: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 192: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	210, // 193: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	106, // 194: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	110, // 195: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	112, // 196: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	114, // 197: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	115, // 198: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	116, // 199: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	118, // 200: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	119, // 201: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	117, // 202: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	112, // 203: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	122, // 204: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	128, // 205: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	128, // 206: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	123, // 207: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	124, // 208: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	125, // 209: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	125, // 210: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	123, // 211: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	128, // 212: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	128, // 213: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	122, // 214: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	126, // 215: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	130, // 216: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	131, // 217: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	132, // 218: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	113, // 219: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	134, // 220: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	92,  // 221: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	135, // 222: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
-	18,  // 223: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	207, // 224: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 225: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	148, // 226: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	145, // 227: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	106, // 228: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 229: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	143, // 230: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	144, // 231: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	147, // 232: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 233: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 234: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 235: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 236: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	151, // 237: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 238: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 239: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	150, // 240: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 241: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	152, // 242: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	153, // 243: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	154, // 244: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 245: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 246: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 247: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 248: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 249: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 250: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 251: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 252: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 253: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 254: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 255: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	87,  // 256: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 257: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	208, // 258: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	158, // 259: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	88,  // 260: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 261: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	208, // 262: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	163, // 263: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	161, // 264: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	107, // 265: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	103, // 266: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	101, // 267: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	100, // 268: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	164, // 269: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 270: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	168, // 271: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	166, // 272: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	167, // 273: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	167, // 274: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	169, // 275: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	166, // 276: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	175, // 277: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	149, // 278: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	171, // 279: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	148, // 280: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	110, // 281: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	113, // 282: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	106, // 283: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 284: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	107, // 285: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	117, // 286: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	160, // 287: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	170, // 288: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	195, // 289: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	174, // 290: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	176, // 291: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	177, // 292: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	208, // 293: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 294: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 295: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	160, // 296: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 297: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	161, // 298: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	161, // 299: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	167, // 300: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	167, // 301: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 302: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	170, // 303: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	172, // 304: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	167, // 305: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	167, // 306: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	167, // 307: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	183, // 308: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	178, // 309: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	179, // 310: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	161, // 311: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	160, // 312: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	180, // 313: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	167, // 314: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	167, // 315: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	167, // 316: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 317: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	177, // 318: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	170, // 319: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	175, // 320: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	201, // 321: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	170, // 322: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	323, // [323:323] is the sub-list for method output_type
-	323, // [323:323] is the sub-list for method input_type
-	323, // [323:323] is the sub-list for extension type_name
-	323, // [323:323] is the sub-list for extension extendee
-	0,   // [0:323] is the sub-list for field type_name
+	107, // 189: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	107, // 190: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	108, // 191: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	106, // 192: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	106, // 193: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
+	9,   // 194: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	211, // 195: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	107, // 196: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	111, // 197: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	113, // 198: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	115, // 199: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	116, // 200: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	117, // 201: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	119, // 202: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	120, // 203: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	118, // 204: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	113, // 205: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	123, // 206: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	129, // 207: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	129, // 208: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	124, // 209: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	125, // 210: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	126, // 211: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	126, // 212: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	124, // 213: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	129, // 214: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	129, // 215: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	123, // 216: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	127, // 217: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	131, // 218: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	132, // 219: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	133, // 220: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	114, // 221: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	135, // 222: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	92,  // 223: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	136, // 224: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
+	18,  // 225: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	208, // 226: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 227: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	149, // 228: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	146, // 229: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	107, // 230: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	107, // 231: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	144, // 232: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	106, // 233: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	145, // 234: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	148, // 235: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 236: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 237: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 238: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 239: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	152, // 240: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 241: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 242: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	151, // 243: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 244: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	153, // 245: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	154, // 246: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	155, // 247: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 248: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 249: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 250: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 251: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 252: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 253: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 254: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 255: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	74,  // 256: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 257: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 258: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	87,  // 259: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 260: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	209, // 261: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	159, // 262: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	88,  // 263: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 264: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	209, // 265: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	164, // 266: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	162, // 267: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	108, // 268: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	103, // 269: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	101, // 270: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	100, // 271: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	165, // 272: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 273: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	169, // 274: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	167, // 275: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	168, // 276: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	168, // 277: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	170, // 278: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	167, // 279: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	176, // 280: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	150, // 281: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	172, // 282: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	149, // 283: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	111, // 284: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	114, // 285: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	107, // 286: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	107, // 287: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	108, // 288: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	106, // 289: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	118, // 290: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	161, // 291: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	171, // 292: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	196, // 293: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	175, // 294: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	177, // 295: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	178, // 296: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	209, // 297: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 298: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 299: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	161, // 300: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 301: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	162, // 302: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	162, // 303: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	168, // 304: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	168, // 305: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 306: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	171, // 307: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	173, // 308: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	168, // 309: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	168, // 310: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	168, // 311: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	184, // 312: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	179, // 313: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	180, // 314: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	162, // 315: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	161, // 316: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	181, // 317: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	168, // 318: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	168, // 319: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	168, // 320: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 321: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	178, // 322: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	171, // 323: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	176, // 324: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	202, // 325: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	171, // 326: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	327, // [327:327] is the sub-list for method output_type
+	327, // [327:327] is the sub-list for method input_type
+	327, // [327:327] is the sub-list for extension type_name
+	327, // [327:327] is the sub-list for extension extendee
+	0,   // [0:327] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -19432,7 +19572,8 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[114].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[93].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[115].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -19442,12 +19583,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[116].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[117].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[149].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[150].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -19462,7 +19603,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   195,
+			NumMessages:   196,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -40,21 +40,30 @@ type positionMark struct {
 // run samples the log's position and puts idle sessions to sleep, periodically, until the worker is closed.
 func (z *sleeper) run() {
 	cfg := &z.w.cfg
-	every := max(cfg.SleepAfter/sleepChecks, sleepCheckMin)
-	var next time.Duration
-	for env.Sleep(z.w.ctx, cfg.Clock, min(every, sleepEarlyAfter)) == nil {
-		now, after := cfg.Clock.Now(), cfg.SleepAfter
+	var swept time.Duration
+	for pause := sleepCheckMin; env.Sleep(z.w.ctx, cfg.Clock, pause) == nil; {
+		sleepAfter := cfg.Tuning.SleepAfter(cfg.SleepAfter)
+		if sleepAfter == 0 { // never, until the setting changes
+			z.marks = nil
+			pause = sleepEarlyAfter
+			continue
+		}
+		every := max(sleepAfter/sleepChecks, sleepCheckMin)
+		pause = min(every, sleepEarlyAfter)
+		now, after := cfg.Clock.Now(), sleepAfter
+		isDue := now >= swept+every
 		cfg.View(func(st *store.Reader) {
 			z.marks = append(z.marks, positionMark{now, st.Position()})
 			if used, limit := st.ByteBudget(); used > limit/100*sleepEarlyPercent {
-				after, next = min(after, sleepEarlyAfter), now
+				after = min(after, sleepEarlyAfter)
+				isDue = true
 			}
 		})
-		for len(z.marks) > 1 && z.marks[1].at <= now-cfg.SleepAfter {
+		for len(z.marks) > 1 && z.marks[1].at <= now-sleepAfter {
 			z.marks = z.marks[1:]
 		}
-		if idleSince := z.positionAt(now - after); now >= next && idleSince != 0 && z.w.isServing() {
-			next = now + every
+		if idleSince := z.positionAt(now - after); isDue && idleSince != 0 && z.w.isServing() {
+			swept = now
 			z.sweep(idleSince, after)
 		}
 	}

@@ -18,6 +18,7 @@ type timeLimit struct {
 	r       *request
 	isQuery bool
 	began   time.Duration
+	limit time.Duration
 	timer   env.Timer // nil for the handler of an app
 }
 
@@ -25,10 +26,11 @@ type timeLimit struct {
 // context, which also discards the handler's result. Package app enforces the limit of its handlers, because
 // only it can tell a slow handler from an app that does not respond.
 func (w *Worker) startTimeLimit(f *handler.Fence, r *request, isQuery bool) timeLimit {
-	if w.cfg.HandlerTimeout == 0 {
+	limit := w.cfg.Tuning.HandlerTimeout(w.cfg.HandlerTimeout)
+	if limit == 0 {
 		return timeLimit{}
 	}
-	l := timeLimit{w: w, fence: f, r: r, isQuery: isQuery, began: w.cfg.Clock.Now()}
+	l := timeLimit{w: w, fence: f, r: r, isQuery: isQuery, began: w.cfg.Clock.Now(), limit: limit}
 	if w.runsInApp(r) {
 		return l
 	}
@@ -37,7 +39,7 @@ func (w *Worker) startTimeLimit(f *handler.Fence, r *request, isQuery bool) time
 
 func (l timeLimit) withTimer() timeLimit {
 	timed := l
-	timed.timer = l.w.cfg.Clock.AfterFunc(l.w.cfg.HandlerTimeout, func() {
+	timed.timer = l.w.cfg.Clock.AfterFunc(l.limit, func() {
 		if l.r.caller.abandon(handler.ErrTimeLimit) {
 			l.recordExcess()
 		}
@@ -57,7 +59,7 @@ func (l timeLimit) recordExcess() {
 		"a handler exceeded its time limit; the session waits until it returns",
 		"session", l.fence.Session,
 		"method", l.r.method,
-		"limit", w.cfg.HandlerTimeout,
+		"limit", l.limit,
 	)
 }
 

@@ -116,6 +116,8 @@ type Config struct {
 	HandlerTimeout time.Duration
 	// SleepAfter is how long a session is idle before it is put to sleep; 0 or less: never.
 	SleepAfter time.Duration
+	// Tuning overrides HandlerTimeout and SleepAfter. It may be nil.
+	Tuning wire.TuningSource
 	// Tracer is nil if requests are not traced.
 	Tracer trace.Tracer
 	// Meter, if set, records metrics: the runs of handlers, and how long clients were without service in moves and
@@ -301,7 +303,7 @@ func New(cfg Config) *Worker {
 	w.rooms = room.Config{Handlers: cmp.Or[room.Handlers](cfg.Signals, noSignalHandlers{}), Clock: cfg.Clock, Spawn: w.spawn}
 	w.spawn(w.watchProgress)
 	w.wakeups.start()
-	if cfg.SleepAfter > 0 {
+	if cfg.SleepAfter > 0 || cfg.Tuning != nil {
 		w.spawn((&sleeper{w: w}).run)
 	}
 	return w

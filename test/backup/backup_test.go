@@ -46,7 +46,7 @@ func TestBackupsToS3(t *testing.T) {
 	t.Run("uploads in parts", func(t *testing.T) { testMultipart(ctx, t, store, target) })
 	t.Run("names what is missing", func(t *testing.T) { testMissing(ctx, t, store, target) })
 
-	c := newCluster(t, "--backup-to", location, "--backup-endpoint", store.endpoint)
+	c := newCluster(t, "--set", "backup-to="+location, "--set", "backup-endpoint="+store.endpoint)
 	var scraped []string
 	for i, port := range freePorts(t, len(c.Nodes)) {
 		scraped = append(scraped, localcluster.HostPort(port))
@@ -125,11 +125,13 @@ func TestBucketOptions(t *testing.T) {
 	store := startStore(t)
 	store.proxy.deniesDeletion.Store(true)
 	c := startEncrypting(t)
-	set := []string{"snapshot", "policy", "set", "to=" + location, "endpoint=" + store.endpoint, "region=us-east-1", "sse=AES256"}
+	set := []string{
+"settings", "set", "backup-to=" + location, "backup-endpoint=" + store.endpoint, "backup-region=us-east-1", "backup-sse=AES256",
+}
 	if err := runBaton(nil, set...); err == nil || !strings.Contains(err.Error(), "retain=forever") {
 		t.Fatalf("with a retention: %v", err)
 	}
-	rig.Must(t, runBaton(nil, append(set, "retain=forever")...))
+	rig.Must(t, runBaton(nil, append(set, "backup-retain=forever")...))
 	openCounters(t, c)
 	awaitShipped(t, c)
 	rig.Must(t, runBaton(nil, "snapshot", "verify", location, "--backup-endpoint", store.endpoint, "--live"))

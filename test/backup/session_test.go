@@ -34,7 +34,7 @@ func newCluster(t *testing.T, flags ...string) *localcluster.Cluster {
 	rig.Must(t, err)
 	t.Cleanup(c.Close)
 	c.SetProfile("lan")
-	c.AddFlags(append(flags, "--supervise=false", "--backup-encrypt-to", key["public_key"])...)
+	c.AddFlags(append(flags, "--supervise=false", "--set", "backup-encrypt-to="+key["public_key"])...)
 	t.Setenv("BATON_ADDR", strings.Join(c.MgmtAddrs(), ","))
 	t.Setenv("BATON_PKI", c.PKI)
 	t.Setenv("BATON_BACKUP_KEY_FILE", file)
@@ -85,7 +85,7 @@ func TestSessionRestoreUnderLoad(t *testing.T) {
 		t.Skip("needs an S3 server: make test-backup")
 	}
 	ctx, store := t.Context(), startStore(t)
-	c := startEncrypting(t, "--backup-to", location, "--backup-endpoint", store.endpoint)
+	c := startEncrypting(t, "--set", "backup-to="+location, "--set", "backup-endpoint="+store.endpoint)
 	awaitShipped(t, c)
 	createLargeSession(ctx, t, c, "large")
 	created, want := time.Now(), hashExport(t, "large")

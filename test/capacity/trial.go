@@ -47,7 +47,7 @@ func (t *trial) prepare(name string) (err error) {
 	if t.nodes, err = localcluster.New("", filepath.Join(t.dir, name), 0); err != nil {
 		return err
 	}
-	t.nodes.AddFlags("--sleep-after", "10s")
+	t.nodes.AddFlags("--set", "sleep-after=10s")
 	t.nodes.SetProfile("wan") // all processes share a machine, which they keep busy
 	if t.memoryMiB > 0 {
 		t.nodes.AddFlags("--memory-limit", fmt.Sprint(t.memoryMiB, "MiB"))

@@ -21,7 +21,7 @@ func TestFillAndDelete(t *testing.T) {
 		flags []string
 	}{
 		{"default budget", nil},
-		{"budget above the disk", []string{"--disk-budget", "10GiB"}},
+		{"budget above the disk", []string{"--set", "disk-budget=10GiB"}},
 	} {
 		t.Run(run.name, func(t *testing.T) {
 			c := startCluster(t, [...]int{1024, 1024, 1024}, run.flags...)
@@ -53,7 +53,7 @@ func hasFault(n admin.NodeStatus, code string) bool {
 // TestOneSmallDisk: the cluster outgrows the disk of its leader, which steps aside and then counts as down. It catches up
 // when the data has been deleted.
 func TestOneSmallDisk(t *testing.T) {
-	c := startCluster(t, [...]int{512, 2048, 2048}, "--disk-budget", "10GiB")
+	c := startCluster(t, [...]int{512, 2048, 2048}, "--set", "disk-budget=10GiB")
 	small, l := c.Nodes[0], &load{c: c}
 	c.makeLeader(small)
 	l.fillUntil(func() bool { return c.usedBytes(small) > 420*mib })

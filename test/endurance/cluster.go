@@ -32,7 +32,7 @@ func newCluster() (*cluster, error) {
 
 func (c *cluster) start(ctx context.Context) (err error) {
 	c.SetProfile("lan")
-	c.AddFlags("--sleep-after", "10s", "--memory-limit", "512MiB")
+	c.AddFlags("--set", "sleep-after=10s", "--memory-limit", "512MiB")
 	c.EnableWeb()
 	if c.redis, err = c.EnableRedis(); err != nil {
 		return err

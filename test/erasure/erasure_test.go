@@ -74,7 +74,7 @@ func TestDeadline(t *testing.T) {
 	b := c.store()
 	b.beginRestore("value of an abandoned restore")
 	c.checkFound(b)
-	c.command("limits", "set", "erase-within", "30s")
+	c.command("settings", "set", "erase-within=30s")
 	c.await(func() error { return c.findCompressed(b) })
 
 	b.delete()

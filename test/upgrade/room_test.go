@@ -75,7 +75,7 @@ func newRoomTest(t *testing.T, release, next string) *roomTest {
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	t.Cleanup(cancel)
 	c := &roomTest{cluster: newCluster(ctx, t, release), release: release, next: next}
-	c.KeepPlacement()
+	c.AddFlags("--spread=false") // as the release knows it
 	return c
 }
 

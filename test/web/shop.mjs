@@ -50,7 +50,7 @@ function serve(url, token) {
 export class Shop {
   static async start() {
     const shop = new Shop(),
-      cluster = (shop.cluster = await Cluster.start(3, { args: ['--handler-timeout', '2s'] }))
+      cluster = (shop.cluster = await Cluster.start(3, { args: ['--set', 'handler-timeout=2s'] }))
     shop.backendToken = await cluster.baton('token', 'create', 'backend')
     shop.dashboardToken = await cluster.baton('token', 'create', 'team', '--role', 'dashboard')
     const appToken = await cluster.baton('token', 'create', 'shop', '--role', 'app', '--prefix', 'cart:')

@@ -18,14 +18,15 @@ replicas: 3
 voters: 3
 # The voters of a cell prefer different zones. With true, a voter stays pending unless they can be spread over three.
 requireZones: false
-# How long after its end a pod that was scaled away is forgotten.
+# How long after its end a pod that was scaled away is forgotten. It is the first value of the setting
+# replace-dead-after: change it afterwards with `baton settings set`.
 forgetAfter: 1m
 
 # The Secret with ca.crt, ca.key and cluster.key. Default: RELEASE-pki.
 pkiSecret: ""
 
 # The total size of a cell's awake sessions and Redis keys. Keep it at half of the memory limit at most.
-# Change it here: a pod that starts overrides `baton limits set`. The disk budget is a quarter of a volume.
+# Change it here: a pod that starts overrides `baton settings set`. The disk budget is a quarter of a volume.
 byteBudget: 512MiB
 resources:
   requests: { cpu: "1", memory: 1Gi }
@@ -52,7 +53,7 @@ metrics:
     labels: {}
 
 # Continuous backup; see docs/operations/backups.md. These values set the cluster's policy once.
-# Change it afterwards with `baton snapshot policy set`.
+# Change it afterwards with `baton settings set`.
 backup:
   to: "" # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share
   interval: "" # between two uploads of the log; 10s by default
@@ -67,7 +68,7 @@ readinessDelaySeconds: 30
 # A node that stops moves its sessions away, and lets its tasks finish.
 terminationGracePeriodSeconds: 120
 
-extraArgs: [] # further flags of `baton start`, such as --log-level=info
+extraArgs: [] # further flags of `baton start`, such as --log-level=info or --set=sleep-after=5m
 env: []
 envFrom: []
 extraVolumes: []

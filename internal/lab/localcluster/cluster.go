@@ -159,7 +159,7 @@ func (f *Cluster) SetLogLevel(level string) { f.AddFlags("--log-level", level) }
 
 // KeepPlacement switches the spreading of sessions off, for measurements that place their sessions.
 // Call it before Run.
-func (f *Cluster) KeepPlacement() { f.AddFlags("--spread=false") }
+func (f *Cluster) KeepPlacement() { f.AddFlags("--set", "spread=off") }
 
 // UseKV makes the nodes run the key-value application, also in a program that
 // has handlers of its own. Call it before Run.

@@ -112,7 +112,7 @@ func CheckWritable(ctx context.Context, t backup.Target, p *wire.BackupPolicy, o
 
 func errCannotDelete(t backup.Target, err error) error {
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("cannot delete in %v, which only retain=forever can do without: %w", t, err)
+		return fmt.Errorf("cannot delete in %v, which only backup-retain=forever can do without: %w", t, err)
 	}
 	return fmt.Errorf("cannot delete in %v: %w", t, err)
 }

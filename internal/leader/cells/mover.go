@@ -173,7 +173,7 @@ func (m *mover) explainRefusal(h *wire.Handoff, err error) error {
 	case wire.Code_BUDGET_EXCEEDED:
 		return wire.Errorf(
 			code,
-			"cell %s has no room for the next slots: raise the byte budget or the disk budget with `baton limits`, or add a cell",
+			"cell %s has no room for the next slots: raise the byte budget or the disk budget with `baton settings`, or add a cell",
 			name,
 		)
 	case wire.Code_UPGRADE_NOT_FINAL:

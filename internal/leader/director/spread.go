@@ -37,6 +37,10 @@ const (
 
 // SpreaderConfig holds a Spreader's dependencies. All fields but Placement are required.
 type SpreaderConfig struct {
+	// Off switches the spreading off, unless Tuning overrides it. Tuning may be nil.
+	Off bool
+	Tuning wire.TuningSource
+
 	View func(fn func(*store.Reader))
 	// Propose commits commands, and returns a result for each.
 	Propose func(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
@@ -93,6 +97,12 @@ func (t *spreadTerm) step(ctx context.Context) {
 		t.judgeEndedJob(s)
 		t.observeWorkers(s, now)
 	})
+	if !t.cfg.Tuning.Spread(!t.cfg.Off) {
+		t.shortfall.Store(0)
+		t.since = now
+		t.pause(ctx, open, errors.New("spreading is switched off"))
+		return
+	}
 	b := t.newBalancer(nil)
 	var excluded []string
 	if obstacle == nil && (open != nil || b.shortfall() > 0) {

@@ -34,11 +34,13 @@ const (
 // attaches reports whether the owners of their sessions know the port's callers.
 func (p Port) attaches() bool { return p == QUIC || p == WebSocket }
 
-// Config of a Gate. All fields are required.
+// Config of a Gate. All fields but Tuning are required.
 type Config struct {
 	// UserRate is the work that a user, or the anonymous pages of one address, may cause in a second. If it is not
 	// positive, there is no limit.
 	UserRate int64
+	// Tuning overrides UserRate for the callers that are admitted from then on.
+	Tuning wire.TuningSource
 	View     func(func(*store.Reader))
 	Clock    env.Clock
 	// Wall is the clock with which the times in credentials are compared.

@@ -52,7 +52,7 @@ func (g *Gate) rateOf(who *Credentials) int64 {
 	case IsExempt(who.Grant), who.Port == QUIC && who.Grant.GetIdentity() == "":
 		return 0
 	}
-	return max(g.cfg.UserRate, 0)
+	return g.cfg.Tuning.UserRate(g.cfg.UserRate)
 }
 
 // limiterFor returns the account's limiter, or nil if perSecond is 0.
@@ -60,7 +60,7 @@ func (a *account) limiterFor(now time.Duration, perSecond int64) *limiter {
 	if perSecond == 0 {
 		return nil
 	}
-	if a.limiter == nil || a.limiter.work.perSecond != perSecond { // a token may have been created again
+	if a.limiter == nil || a.limiter.work.perSecond != perSecond { // the setting has changed, or a token was created again
 		a.limiter = newLimiter(now, perSecond)
 	}
 	return a.limiter

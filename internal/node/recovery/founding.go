@@ -56,7 +56,7 @@ func CheckFounding(ctx context.Context, cfg FoundingConfig, onListen func(time.D
 			return wire.Errorf(
 				wire.Code_WRONG_CLUSTER,
 				"no new cluster was founded, because %v has backups of cluster %s. If that cluster runs: %s. "+
-					"If it is lost, use `baton snapshot restore`. A new cluster needs its own --backup-to",
+					"If it is lost, use `baton snapshot restore`. A new cluster needs its own backup target",
 				cfg.Backups,
 				other,
 				joinInstead,

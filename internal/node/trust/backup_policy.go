@@ -54,7 +54,7 @@ const pauseAttemptsMax = 4
 
 var errPolicyChanges = wire.Errorf(
 	wire.Code_CHANGE_MISMATCH,
-	"the backup policy keeps changing, so the backups are not paused: check `baton snapshot policy`",
+	"the backup policy keeps changing, so the backups are not paused: check `baton settings`",
 )
 
 // pauseBackupsAtLevel2 revokes the parts of the backup policy whose ids are not in kept. Below wire.BackupMakersLevel that takes
@@ -76,7 +76,7 @@ func (r *Registry) pauseBackupsAtLevel2(ctx context.Context, kept []string) erro
 		if err != nil {
 			return wire.Errorf(
 				wire.Code_UNAVAILABLE,
-				"the backups may not be paused: repeat the command, and check `baton snapshot policy` (%v)",
+				"the backups may not be paused: repeat the command, and check `baton settings` (%v)",
 				err,
 			)
 		}

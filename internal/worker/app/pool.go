@@ -55,6 +55,8 @@ type Config struct {
 	// HandlerTimeout is the time limit of a handler in an app, or 0 for no limit. If the limit passes while the app
 	// does not answer pings either, the app counts as lost, and the request runs again.
 	HandlerTimeout time.Duration
+	// Tuning overrides HandlerTimeout. It may be nil.
+	Tuning wire.TuningSource
 	// ChargeTime counts the time that an app has spent on a user's requests against that user's rate limit, at all
 	// nodes. It must not block.
 	ChargeTime func(user wire.CallerKey, spent time.Duration)

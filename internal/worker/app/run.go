@@ -172,7 +172,7 @@ func (r *run) send(c *conn) (*message, error) {
 	}
 	defer x.close()
 	var timer *time.Timer
-	timeout := r.pool.cfg.HandlerTimeout
+	timeout := r.pool.cfg.Tuning.HandlerTimeout(r.pool.cfg.HandlerTimeout)
 	if timeout > 0 {
 		timer = time.NewTimer(timeout)
 		defer timer.Stop()

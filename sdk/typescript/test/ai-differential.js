@@ -18,7 +18,7 @@ let types = 0
 setMaxListeners(200) // a tab loads its messages at once
 globalThis.AI_SDK_LOG_WARNINGS = false
 
-before(() => world.start('--user-rate', '1GiB'))
+before(() => world.start('--set', 'user-rate=1GiB'))
 after(() => world.stop())
 
 async function compare(sdk, actions, baton) {

@@ -239,8 +239,8 @@ export async function checkChats(t, nodes, baton, logBytes) {
           text,
           files: [{ type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${'A'.repeat(size)}` }],
         })
-      t.after(() => baton('limits', 'set', 'session-items', '1GiB'))
-      baton('limits', 'set', 'session-items', '2MiB')
+      t.after(() => baton('settings', 'set', 'session-items=1GiB'))
+      baton('settings', 'set', 'session-items=2MiB')
       await send('too large', 4 << 20)
       assert.equal(tab.error.code, 'collections_full')
       await tab.removeMessages([tab.lastMessage.id])
@@ -248,7 +248,7 @@ export async function checkChats(t, nodes, baton, logBytes) {
       script.execute = barrier()
       void send('p', 2 << 20)
       await script.execute.reached
-      baton('limits', 'set', 'session-items', '1MiB')
+      baton('settings', 'set', 'session-items=1MiB')
       await tab.stop()
       assert.equal(tab.error.message, 'The answer was cut off.')
       await tab.removeMessages([tab.messages[0].id])

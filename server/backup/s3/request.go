@@ -45,7 +45,7 @@ func (b *Bucket) attempt(ctx context.Context, r request) error {
 	}
 	if other := redirectedRegion(err); other != "" && other != region {
 		if b.options.Region != "" {
-			return fmt.Errorf("the bucket is in the region %s, not in %s: set region=%[1]s in the policy", other, region)
+			return fmt.Errorf("the bucket is in the region %s, not in %s: set backup-region=%[1]s", other, region)
 		}
 		b.region.Store(other)
 		err = b.send(ctx, other, r)

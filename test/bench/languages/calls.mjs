@@ -15,7 +15,7 @@ const microseconds = pids =>
     .flatMap(pid => readdirSync(`/proc/${pid}/task`).map(id => `/proc/${pid}/task/${id}/schedstat`))
     .reduce((sum, file) => sum + parseInt(readFileSync(file, 'utf8')) / 1000, 0)
 
-const cluster = await Cluster.start(3, { args: ['--user-rate', 'none'] }),
+const cluster = await Cluster.start(3, { args: ['--set', 'user-rate=none'] }),
   nodes = cluster.nodes.map(node => node.proc.pid)
 const createToken = async (...args) => (await cluster.baton('token', 'create', ...args)).split('\n')[0]
 const token = await createToken('bench'),

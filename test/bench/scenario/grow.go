@@ -109,7 +109,7 @@ func (g *growBench) growTo(ctx context.Context, cells int) error {
 		}
 		for i, n := range g.cluster.Nodes[len(g.probes):] {
 			http := localcluster.HostPort(ports[i].Mgmt)
-			n.Args = append(n.Args, "--http", http, "--profile", g.profile, "--spread=false")
+			n.Args = append(n.Args, "--http", http, "--profile", g.profile, "--set", "spread=off")
 			g.probes = append(g.probes, nodeProbe{n, http})
 		}
 		if err := g.cluster.Run(ctx); err != nil {

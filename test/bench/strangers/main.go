@@ -51,7 +51,7 @@ var (
 	resume   = flag.Bool("resume", false, "the strangers guess sessions and secrets, instead of opening sessions")
 	user     = flag.String("user", "", "instead of strangers, a user sends small-writes, large-writes, large-reads, attachments or opens")
 	overHTTP = flag.String("http", "", "with --user: the requests go over HTTP, from a page, an anonymous page or a token with a rate")
-	limit    = flag.String("user-rate", "0", "the nodes' --user-rate")
+	limit    = flag.String("user-rate", "2MiB", "the cluster's setting user-rate")
 	mgmt     = flag.String("mgmt", "", "with --attack: the management addresses")
 
 	flooding = harness.ListFlag(
@@ -92,7 +92,7 @@ func compare(ctx context.Context, r *harness.Run) error {
 		return err
 	}
 	defer nodes.Close()
-	nodes.AddFlags("--auth", "tokens", "--user-rate", *limit, "--web") // they refuse strangers, as nodes do by default
+	nodes.AddFlags("--auth", "tokens", "--set", "user-rate="+*limit, "--web") // they refuse strangers, as nodes do by default
 	if err := nodes.Run(ctx); err != nil {
 		return err
 	}

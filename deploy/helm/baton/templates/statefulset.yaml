@@ -81,8 +81,12 @@ spec:
             - --join={{ .Release.Name }}:7401
             - --bootstrap-expect={{ .Values.voters }}
             - --voter-names={{ include "baton.voterNames" . }}
-            - --replace-dead-after={{ .Values.forgetAfter }}
-            - --byte-budget={{ .Values.byteBudget }}
+            {{- with .Values.forgetAfter }}
+            - --set=replace-dead-after={{ . }}
+            {{- end }}
+            {{- with .Values.byteBudget }}
+            - --set=byte-budget={{ . }}
+            {{- end }}
             - --http=0.0.0.0:7402
             {{- if .Values.web.enabled }}
             - --web
@@ -95,11 +99,11 @@ spec:
             {{- end }}
             {{- end }}
             {{- with .Values.backup }}
-            {{- range .encryptTo }}
-            - {{ printf "--backup-encrypt-to=%s" . | quote }}
+            {{- with .encryptTo }}
+            - {{ printf "--set=backup-encrypt-to=%s" (join "," .) | quote }}
             {{- end }}
             {{- if .to }}
-            - {{ printf "--backup-to=%s" .to | quote }}
+            - {{ printf "--set=backup-to=%s" .to | quote }}
             {{- /* Values of the chart of 0.3. They may ask for a longer retention than the default. */}}
             {{- with .every }}
             - {{ printf "--backup-every=%v" . | quote }}
@@ -107,12 +111,14 @@ spec:
             {{- with .keep }}
             - {{ printf "--backup-keep=%v" . | quote }}
             {{- end }}
-            - {{ printf "--backup-endpoint=%s" .endpoint | quote }}
+            {{- with .endpoint }}
+            - {{ printf "--set=backup-endpoint=%s" . | quote }}
+            {{- end }}
             {{- with .interval }}
-            - {{ printf "--backup-interval=%v" . | quote }}
+            - {{ printf "--set=backup-interval=%v" . | quote }}
             {{- end }}
             {{- with .retain }}
-            - {{ printf "--backup-retain=%v" . | quote }}
+            - {{ printf "--set=backup-retain=%v" . | quote }}
             {{- end }}
             {{- end }}
             {{- end }}

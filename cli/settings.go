@@ -1,0 +1,162 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+// clusterSettings are all settings of a cluster, as "settings" prints them.
+type clusterSettings struct {
+	admin.Limits
+	Backup admin.BackupPolicy `json:"backup"`
+}
+
+// settingsPrinter prints the settings, or a part of them.
+type settingsPrinter func(*console, clusterSettings)
+
+func newSettingsCmd(con *console) *cobra.Command {
+	return bindSettings(con, &cobra.Command{
+		Use:   "settings",
+		Short: "Show and change the settings of the whole cluster: limits, behaviour and backups",
+		Long: "Prints the settings, which hold for all nodes and cells. A value that is marked \"not set\" is that of the node\n" +
+			"that has responded. It is the default, unless that node was started with a retired flag.",
+		Example: "  baton settings\n  baton settings set byte-budget=8GiB",
+	}, newSettingsSetCmd(con, printSettings), printSettings)
+}
+
+// bindSettings makes cmd print the settings, and gives it the subcommand set.
+func bindSettings(con *console, cmd, set *cobra.Command, show settingsPrinter) *cobra.Command {
+	cmd.Args = cobra.NoArgs
+	cmd.AddCommand(set)
+	return bindAdminCall(con, cmd, func(ctx context.Context, a *admin.Client, _ []string) (clusterSettings, error) {
+		return fetchSettings(ctx, a)
+	}, show)
+}
+
+func fetchSettings(ctx context.Context, a *admin.Client) (s clusterSettings, err error) {
+	if s.Limits, err = a.Limits(ctx); err != nil {
+		return s, err
+	}
+	s.Backup, err = a.BackupPolicy(ctx)
+	return s, err
+}
+
+func printSettings(con *console, s clusterSettings) {
+	con.print(s, func(w io.Writer) {
+		printLimits(w, s.Limits)
+		printTuning(w, s.Tuning, s.OwnTuning)
+		printBackupPolicy(w, s.Backup)
+	})
+}
+
+func printSetting(w io.Writer, name, value string) {
+	fmt.Fprintf(w, "%-18s %s\n", name, value)
+}
+
+// newSettingsSetCmd returns "settings set". The values are arguments and not flags, because a flag would also be filled
+// from a node's environment.
+func newSettingsSetCmd(con *console, show settingsPrinter) *cobra.Command {
+	var r clusterFlags
+	cmd := &cobra.Command{
+		Use:   "set NAME=VALUE...",
+		Short: "Change settings while the cluster runs",
+		Long:  "What you leave out stays as it is.\n\n" + limitsHelp + "\n" + tuningHelp + "\n" + backupPolicyHelp,
+		Example: "  baton settings set byte-budget=8GiB identity-sessions=20\n" +
+			"  baton settings set '~shop:*=1GiB'\n" +
+			"  baton settings set backup-to=s3://backups/shop backup-encrypt-to=age1…",
+		Args: cobra.MinimumNArgs(1),
+	}
+	r.addFlags(cmd)
+	r.setDefaultTimeout(time.Minute) // the leader tests a new backup target
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if _, err := parseSettings(args, admin.Limits{}); err != nil {
+			return usageError{err, "baton settings set"}
+		}
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+			s, err := changeSettings(ctx, a, args)
+			if err != nil {
+				return err
+			}
+			show(con, s)
+			if lagging := strings.Join(s.Backup.Lagging, ", "); lagging != "" {
+				fmt.Fprintf(con.Stderr, "warning: %s did not respond, and will follow the former settings until it does\n", lagging)
+			}
+			return nil
+		})
+	})
+	return cmd
+}
+
+// changeSettings applies arguments of the form NAME=VALUE, and returns all settings. The backup policy has a request of
+// its own, which comes last.
+func changeSettings(ctx context.Context, a *admin.Client, args []string) (clusterSettings, error) {
+	s, err := fetchSettings(ctx, a)
+	if err != nil {
+		return s, err
+	}
+	change, err := parseSettings(args, s.Limits)
+	if err != nil {
+		return s, err
+	}
+	changesLimits := change.limits != admin.LimitsChange{}
+	if changesLimits {
+		if s.Limits, err = a.SetLimits(ctx, change.limits); err != nil {
+			return s, err
+		}
+	}
+	if change.backup != (admin.BackupPolicyChange{}) {
+		s.Backup, err = a.SetBackupPolicy(ctx, change.backup)
+	}
+	if err != nil && changesLimits {
+		err = fmt.Errorf("%w (the settings outside the backup policy were changed)", err)
+	}
+	return s, err
+}
+
+// settingsChange holds the requests that change settings.
+type settingsChange struct {
+	limits admin.LimitsChange
+	backup admin.BackupPolicyChange
+}
+
+var errUnknownSetting = errors.New("no such setting: `baton settings set --help` lists them")
+
+// settingName matches a text that may be the name of a setting. Errors quote no other text, which might be a secret.
+var settingName = regexp.MustCompile(`^([a-z-]+|~.*)$`)
+
+// parseSettings parses arguments of the form NAME=VALUE. The quotas that they do not name keep their values from now.
+func parseSettings(args []string, now admin.Limits) (c settingsChange, err error) {
+	for _, arg := range args {
+		name, value := cutSetting(arg)
+		if value == "" || !settingName.MatchString(name) { // an unset variable in a script must not turn anything off
+			return c, errors.New("each setting must be NAME=VALUE, such as backup-retain=30d; the value none removes a quota or a target")
+		}
+		if strings.HasPrefix(name, backupPrefix) {
+			err = addPolicyChange(&c.backup, name, value)
+		} else if err = addTuningChange(&c.limits.Tuning, name, value); errors.Is(err, errUnknownSetting) {
+			err = addLimitChange(&c.limits, name, value, &now)
+		}
+		if err != nil {
+			return c, fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	return c, nil
+}
+
+// cutSetting splits NAME=VALUE. A value may contain "=", and so may a name that is a pattern of Redis keys.
+func cutSetting(arg string) (name, value string) {
+	if last := strings.LastIndex(arg, "="); last >= 0 && strings.HasPrefix(arg, "~") {
+		return arg[:last], arg[last+1:]
+	}
+	name, value, _ = strings.Cut(arg, "=")
+	return name, value
+}

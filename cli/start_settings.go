@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+const firstValuesHelp = "give a setting of a new cluster its first `NAME=VALUE`, as for baton settings set; may be repeated"
+
+// firstValueNames are the settings that a node's configuration can carry. Each was a flag of that name in release 0.3.
+var firstValueNames = []string{
+	"byte-budget", "disk-budget", "lease",
+	"target-voters", "replace-dead-after", "spread", "sleep-after", "handler-timeout", "user-rate", "confirmed-reads",
+	"backup-to", "backup-endpoint", "backup-encrypt-to", "backup-interval", "backup-retain",
+}
+
+// nextSetting matches the comma before a further NAME=VALUE. A value may have commas too, as a list of keys has.
+var nextSetting = regexp.MustCompile(`,[a-z-]+=`)
+
+// splitSettings splits the values of --set. A variable or a configuration file joins several with commas.
+func splitSettings(values []string) (args []string) {
+	for _, v := range values {
+		for at := nextSetting.FindStringIndex(v); at != nil; at = nextSetting.FindStringIndex(v) {
+			args = append(args, v[:at[0]])
+			v = v[at[0]+1:]
+		}
+		if v != "" {
+			args = append(args, v)
+		}
+	}
+	return args
+}
+
+// applyFirstValues copies the values of --set to the fields of s. A retired flag wins over the value with its name,
+// because a user of the Helm chart may have added that flag to override the chart.
+func (s *startFlags) applyFirstValues(f *pflag.FlagSet) error {
+	args := slices.DeleteFunc(splitSettings(s.firstValues), func(arg string) bool {
+		name, _ := cutSetting(arg)
+		return slices.Contains(firstValueNames, name) && f.Changed(name)
+	})
+	c, err := parseSettings(args, admin.Limits{})
+	if err != nil {
+		return err
+	}
+	for _, arg := range args {
+		if name, _ := cutSetting(arg); !slices.Contains(firstValueNames, name) {
+			return fmt.Errorf("%s can only be set while the cluster runs: use `baton settings set`", name)
+		}
+	}
+	s.tuning = c.limits.Tuning
+	s.targetVoters = cmp.Or(int(s.tuning.TargetVoters), s.targetVoters)
+	s.byteBudget = cmp.Or(c.limits.ByteBudget, s.byteBudget)
+	s.diskBudget = cmp.Or(c.limits.DiskBudget, s.diskBudget)
+	s.lease = cmp.Or(time.Duration(c.limits.LeaseUS)*time.Microsecond, s.lease)
+	return s.backup.applyFirstValues(c.backup)
+}
+
+func (b *backupFlags) applyFirstValues(c admin.BackupPolicyChange) error {
+	if c.Target != nil {
+		b.to = *c.Target
+	}
+	if c.Endpoint != nil {
+		b.endpoint = *c.Endpoint
+	}
+	if c.EncryptTo != nil {
+		b.encryptTo = *c.EncryptTo
+	}
+	if c.IntervalUS != nil {
+		b.interval = time.Duration(*c.IntervalUS) * time.Microsecond
+	}
+	if c.RetainUS != nil {
+		b.retain = retainFlag(cmp.Or(time.Duration(*c.RetainUS)*time.Microsecond, retainForever))
+	}
+	if b.to == "" && (c.Endpoint != nil || c.IntervalUS != nil || c.RetainUS != nil) {
+		return errors.New("backup-endpoint, backup-interval and backup-retain need backup-to")
+	}
+	return nil
+}

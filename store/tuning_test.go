@@ -1,0 +1,25 @@
+package store
+
+import (
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// A node's first values never replace a value, also if its command arrives late or twice.
+func TestTuning(t *testing.T) {
+	h := newHarness(t)
+	first := commandOf(&wire.SetLimits{FirstTuning: &wire.Tuning{TargetVoters: 3, Spread: new(true), UserRate: -1}})
+	h.ok(commandOf(&wire.SetLimits{Tuning: &wire.Tuning{Spread: new(false)}}))
+	h.ok(first)
+	h.ok(commandOf(&wire.SetLimits{Tuning: &wire.Tuning{TargetVoters: 5}}))
+	h.duplicate(first)
+	h.ok(commandOf(&wire.SetLimits{ItemBytesMax: 1 << 20}))
+	h.refuse(wire.Code_BAD_REQUEST, commandOf(&wire.SetLimits{Tuning: &wire.Tuning{SleepAfterUs: 1}}))
+	want := &wire.Tuning{TargetVoters: 5, Spread: new(false), UserRate: -1}
+	if got := h.s.Cluster().GetTuning(); !proto.Equal(got, want) {
+		t.Errorf("the tuning is %v, want %v", got, want)
+	}
+}
