@@ -97,7 +97,7 @@ type Config struct {
 	// or when the client disconnects.
 	Authorize func(ctx context.Context, r AuthRequest) (Identity, error)
 	// UserRate limits the work that each user causes at this node, in bytes a second. The anonymous pages of
-	// one address count as one user. A call counts as its payload and 2 KiB; docs/operations/quotas.md has the other
+	// one address count as one user. A call counts as its payload and 2 KiB; docs/reference/shares.md has the other
 	// amounts. Requests beyond the rate are delayed. Users with [baton.PermitInternal] are exempt, and so are
 	// Go clients without an identity.
 	// 0: [UserRateDefault]; negative: no limit.

@@ -34,7 +34,7 @@ var features = []feature{
 	{"keep [lists and maps](../guides/collections.md)", "server.List server.Map", "collections", "baton.List baton.Map"},
 	{"know the session and the user", "Tx.Session Tx.Identity", "tx.session tx.identity", "tx.session tx.identity"},
 	{"give other systems a key or a fencing token", "Tx.Fence", "tx.fence", "tx.fence"},
-	{"notice a cancellation, and continue a [trace](../operations/tracing.md)", "Tx.Context", "tx.signal tx.traceparent", "tx.traceparent"},
+	{"notice a cancellation, and continue a [trace](../guides/tracing.md)", "Tx.Context", "tx.signal tx.traceparent", "tx.traceparent"},
 	{"close the session", "Tx.Close", "tx.close", "tx.close"},
 	{"push to all clients", "Tx.Push", "topics tx.push", "tx.push"},
 	{"[push to one member or tab](../guides/members.md#private-pushes)", "Tx.To", "tx.to", "tx.push_to"},
