@@ -21,7 +21,7 @@ type Limits struct {
 	Keys []KeyQuota `json:"keys"`
 	// Tuning has the values that the cluster has set. OwnTuning has the values from the configuration of the node that has
 	// responded, which that node follows where the cluster has set none.
-	Tuning Tuning `json:"tuning"`
+	Tuning    Tuning `json:"tuning"`
 	OwnTuning Tuning `json:"own_tuning"`
 }
 
@@ -57,7 +57,7 @@ type LimitsChange struct {
 	Keys *KeyQuota `json:"keys,omitempty"`
 	// Tuning changes the fields that are set in it.
 	Tuning Tuning `json:"tuning,omitzero"`
-	By   string    `json:"by,omitempty"`
+	By     string `json:"by,omitempty"`
 }
 
 // Limits returns the cluster's limits.

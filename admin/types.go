@@ -201,7 +201,7 @@ type Member struct {
 	Incarnation   uint64   `json:"incarnation"`
 	Zone          string   `json:"zone"`
 	Voter         bool     `json:"voter"`
-	Leader bool `json:"leader"` // of its cell
+	Leader        bool     `json:"leader"` // of its cell
 	Gossip        string   `json:"gossip"` // alive, suspect, dead, left, unknown
 	State         string   `json:"state"`
 	Endpoint      Endpoint `json:"endpoint"`

@@ -51,9 +51,9 @@ type startFlags struct {
 	authSessions                                 []string
 	userRate                                     rateFlag
 	authUserClaim                                string
-	firstValues []string // of --set
-	tuning admin.Tuning // from firstValues
-	warnings                                     []string // about the flags, for the node's log
+	firstValues                                  []string     // of --set
+	tuning                                       admin.Tuning // from firstValues
+	warnings                                     []string     // about the flags, for the node's log
 }
 
 const (
@@ -503,7 +503,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		Zone:             s.zone,
 		Profile:          s.profile,
 		HTTPAddr:         s.http,
-		Tuning: s.tuning,
+		Tuning:           s.tuning,
 		TargetVoters:     s.targetVoters,
 		ReplaceDeadAfter: s.replaceAfter,
 		NoSpreading:      !s.spread,

@@ -63,7 +63,8 @@ func retiredFlagWarnings(f *pflag.FlagSet) (warnings []string) {
 	for _, name := range firstValueNames {
 		if f.Changed(name) {
 			warnings = append(warnings, fmt.Sprintf(
-				"--%s is retired, because it is a setting of the cluster: replace it with --set %[1]s=VALUE, and see `baton settings`", name,
+				"--%s is retired, because it is a setting of the cluster: replace it with --set %[1]s=VALUE, and see `baton settings`",
+				name,
 			))
 		}
 	}

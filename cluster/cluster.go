@@ -205,7 +205,7 @@ func (c *Cluster) groupConfig() group.Config {
 		TargetVoters:     cfg.TargetVoters,
 		TargetFixed:      cfg.targetGiven,
 		ReplaceAfter:     cfg.ReplaceAfter,
-		Tuning: c.fsm.Tuning,
+		Tuning:           c.fsm.Tuning,
 		Peers:            cfg.Peers,
 		Services:         cfg.Services,
 		RaftDial:         cfg.RaftDial,

@@ -24,7 +24,7 @@ func (n *Node) openApps() (handler.Application, task.Apps) {
 	}
 	n.apps = app.NewPool(app.Config{
 		Self: n.cfg.Name, View: view, Gate: n.gate, FindToken: n.findAPIToken, Log: n.cfg.Log, HandlerTimeout: n.cfg.HandlerTimeout,
-		Tuning: n.tuning(),
+		Tuning:     n.tuning(),
 		ChargeTime: n.callers.ChargeAppTime, Clock: n.cfg.Clock,
 		Nodes: func() (nodes []app.Node) {
 			view(func(st *store.Reader) { nodes = listWebPorts(st, scheme) })

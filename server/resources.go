@@ -65,8 +65,13 @@ func (n *Node) watchDisk(context.Context) error {
 // checkMemory warns if the node's memory is too small for the cluster's byte budget.
 func (n *Node) checkMemory(context.Context) error {
 	if s := n.storage(); s.MemoryBytes != 0 && s.MemoryBytes < s.MemoryNeededBytes {
-		n.cfg.Log.Warn("this node's memory is too small for the cluster's byte budget: give it more, or see `baton settings set byte-budget`",
-			"memory_bytes", s.MemoryBytes, "needed_bytes", s.MemoryNeededBytes)
+		n.cfg.Log.Warn(
+			"this node's memory is too small for the cluster's byte budget: give it more, or see `baton settings set byte-budget`",
+			"memory_bytes",
+			s.MemoryBytes,
+			"needed_bytes",
+			s.MemoryNeededBytes,
+		)
 	}
 	return nil
 }

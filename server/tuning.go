@@ -31,13 +31,13 @@ func (c *Config) adoptTuning() {
 func (c *Config) ownTuning() admin.Tuning {
 	const off = -1
 	return admin.Tuning{
-		TargetVoters: uint32(cmp.Or(c.TargetVoters, max(cluster.VotersMin, c.Expect))),
+		TargetVoters:       uint32(cmp.Or(c.TargetVoters, max(cluster.VotersMin, c.Expect))),
 		ReplaceDeadAfterUS: cmp.Or(c.ReplaceDeadAfter.Microseconds(), off),
-		SleepAfterUS: cmp.Or(c.SleepAfter.Microseconds(), off),
-		HandlerTimeoutUS: cmp.Or(c.HandlerTimeout.Microseconds(), off),
-		UserRate: cmp.Or(c.UserRate, off),
-		Spread: new(!c.NoSpreading),
-		ConfirmedReads: new(c.ConfirmedReads),
+		SleepAfterUS:       cmp.Or(c.SleepAfter.Microseconds(), off),
+		HandlerTimeoutUS:   cmp.Or(c.HandlerTimeout.Microseconds(), off),
+		UserRate:           cmp.Or(c.UserRate, off),
+		Spread:             new(!c.NoSpreading),
+		ConfirmedReads:     new(c.ConfirmedReads),
 	}
 }
 

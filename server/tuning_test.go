@@ -28,8 +28,8 @@ func TestTuningOverridesTheConfiguration(t *testing.T) {
 	})
 	_, err := c.Admin().SetLimits(ctx, admin.LimitsChange{Tuning: admin.Tuning{
 		HandlerTimeoutUS: (200 * time.Millisecond).Microseconds(),
-		SleepAfterUS: time.Second.Microseconds(),
-		ConfirmedReads: new(false),
+		SleepAfterUS:     time.Second.Microseconds(),
+		ConfirmedReads:   new(false),
 	}})
 	rig.Must(t, err)
 	s, err := c.Client(c.User[0]).Open(ctx, baton.OpenOptions{})

@@ -101,7 +101,7 @@ func isValidEraseWithin(us uint64) bool {
 type limits struct {
 	byteBudget, diskBudget, leaseUS, itemBytesMax, eraseWithinUS uint64
 	identity, address                                            *wire.Quota
-	tuning *wire.Tuning
+	tuning                                                       *wire.Tuning
 }
 
 // set stores the limits in the replicated state, and reports whether any of them has changed. A quota whose fields are
@@ -115,7 +115,7 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 	old := tx.Cluster()
 	if old.ByteBudget == l.byteBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
 		old.EraseWithinUs == l.eraseWithinUS && proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) &&
- proto.Equal(old.Tuning, l.tuning) {
+		proto.Equal(old.Tuning, l.tuning) {
 		return false
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {

@@ -92,13 +92,13 @@ func TuningRow(t admin.Tuning) *wire.Tuning {
 		return nil
 	}
 	return &wire.Tuning{
-		TargetVoters: t.TargetVoters,
+		TargetVoters:       t.TargetVoters,
 		ReplaceDeadAfterUs: t.ReplaceDeadAfterUS,
-		SleepAfterUs: t.SleepAfterUS,
-		HandlerTimeoutUs: t.HandlerTimeoutUS,
-		UserRate: t.UserRate,
-		Spread: t.Spread,
-		ConfirmedReads: t.ConfirmedReads,
+		SleepAfterUs:       t.SleepAfterUS,
+		HandlerTimeoutUs:   t.HandlerTimeoutUS,
+		UserRate:           t.UserRate,
+		Spread:             t.Spread,
+		ConfirmedReads:     t.ConfirmedReads,
 	}
 }
 
@@ -107,13 +107,13 @@ func describeTuning(t *wire.Tuning) admin.Tuning {
 		return admin.Tuning{}
 	}
 	return admin.Tuning{
-		TargetVoters: t.TargetVoters,
+		TargetVoters:       t.TargetVoters,
 		ReplaceDeadAfterUS: t.ReplaceDeadAfterUs,
-		SleepAfterUS: t.SleepAfterUs,
-		HandlerTimeoutUS: t.HandlerTimeoutUs,
-		UserRate: t.UserRate,
-		Spread: t.Spread,
-		ConfirmedReads: t.ConfirmedReads,
+		SleepAfterUS:       t.SleepAfterUs,
+		HandlerTimeoutUS:   t.HandlerTimeoutUs,
+		UserRate:           t.UserRate,
+		Spread:             t.Spread,
+		ConfirmedReads:     t.ConfirmedReads,
 	}
 }
 

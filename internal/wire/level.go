@@ -54,9 +54,9 @@ var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.BackupPolicy.sse_key":       BucketOptionsLevel,
 	"baton.wire.v1.LockOut.kept_backup_parts":  BackupMakersLevel,
 	"baton.wire.v1.SetBackupPolicy.maker":      BackupMakersLevel,
-	"baton.wire.v1.SetLimits.tuning": TuningLevel,
-	"baton.wire.v1.SetLimits.first_tuning": TuningLevel,
-	"baton.wire.v1.Settings.tuning": TuningLevel,
+	"baton.wire.v1.SetLimits.tuning":           TuningLevel,
+	"baton.wire.v1.SetLimits.first_tuning":     TuningLevel,
+	"baton.wire.v1.Settings.tuning":            TuningLevel,
 }
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must

@@ -18,7 +18,7 @@ type timeLimit struct {
 	r       *request
 	isQuery bool
 	began   time.Duration
-	limit time.Duration
+	limit   time.Duration
 	timer   env.Timer // nil for the handler of an app
 }
 

@@ -126,8 +126,8 @@ func TestBucketOptions(t *testing.T) {
 	store.proxy.deniesDeletion.Store(true)
 	c := startEncrypting(t)
 	set := []string{
-"settings", "set", "backup-to=" + location, "backup-endpoint=" + store.endpoint, "backup-region=us-east-1", "backup-sse=AES256",
-}
+		"settings", "set", "backup-to=" + location, "backup-endpoint=" + store.endpoint, "backup-region=us-east-1", "backup-sse=AES256",
+	}
 	if err := runBaton(nil, set...); err == nil || !strings.Contains(err.Error(), "retain=forever") {
 		t.Fatalf("with a retention: %v", err)
 	}

@@ -38,7 +38,7 @@ const (
 // SpreaderConfig holds a Spreader's dependencies. All fields but Placement are required.
 type SpreaderConfig struct {
 	// Off switches the spreading off, unless Tuning overrides it. Tuning may be nil.
-	Off bool
+	Off    bool
 	Tuning wire.TuningSource
 
 	View func(fn func(*store.Reader))

@@ -41,8 +41,8 @@ type Config struct {
 	UserRate int64
 	// Tuning overrides UserRate for the callers that are admitted from then on.
 	Tuning wire.TuningSource
-	View     func(func(*store.Reader))
-	Clock    env.Clock
+	View   func(func(*store.Reader))
+	Clock  env.Clock
 	// Wall is the clock with which the times in credentials are compared.
 	Wall func() time.Time
 	Log  *slog.Logger
