@@ -24,6 +24,7 @@ from langgraph.channels import UntrackedValue
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+from langgraph.func import task
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command, Interrupt, Overwrite, Send, interrupt
 from pydantic import AfterValidator, BaseModel, Field, SecretStr, computed_field, create_model, field_validator
@@ -534,13 +535,17 @@ async def test_rejected_tool_does_not_run_after_a_deploy_has_removed_its_approva
     assert (await app.run(), paid) == (None, [])
 
 
-async def test_tool_that_need_not_ask_again_runs_once():
+@pytest.mark.parametrize("way", ["directly", "subgraph", "task"])
+async def test_tool_that_need_not_ask_again_runs_once(way):
     connected = []
     paid = []
 
-    def pay():
+    async def ask(state):
+        interrupt("connect your bank")
+
+    async def pay():
         if not connected:
-            interrupt("connect your bank")
+            await {"directly": ask, "subgraph": one_node(ask).ainvoke, "task": task(ask)}[way]({"messages": []})
         paid.append(1)
 
     app = App(create_agent(calling("pay"), [tool("pay", description="-")(pay)]))

@@ -105,7 +105,10 @@ class Collection(Generic[K, T]):
         else:
             is_understood = not ledger
         if not is_understood:
-            raise InvalidValueError(f"{self.name}: {LOSS}. To replace an item of a map anyway, delete it first")
+            raise InvalidValueError(
+                f"{self.name}: the app cannot write back the item that this replaces, so {LOSS}."
+                " To replace an item of a map anyway, delete it first"
+            )
 
     def _note_removal(self, tx: Tx[Any], is_removed: Callable[[Any], bool]) -> None:
         if tx._ledger:
@@ -214,6 +217,7 @@ class Map(Collection[str, T]):
 
     def delete(self, tx: Tx[Any], key: str) -> None:
         self._edit(tx, "delete", {"key": self._check(key)})
+        self._note_known(tx, [key])
         self._note_removal(tx, lambda other: other == key)
 
     @_awaited

@@ -314,7 +314,7 @@ class BatonSaver(Checkpoints):
         watcher = self._watchers[thread]
         try:
             yield
-            watcher.check_end(is_asking=self._runs[thread].is_asking)
+            watcher.check()
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if watcher.failure and task and not task.cancelling():  # it is a node's own error

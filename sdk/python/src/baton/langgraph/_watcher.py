@@ -46,7 +46,7 @@ class Watcher(BaseCallbackHandler):
         self.failure: Exception | None = None
         #: The counters among the updates of each node that has ended, by task, until the saver takes them.
         self.counters: dict[str, dict[str, Any]] = {}
-        #: The namespace of each task that has asked a question, and has not begun again in this attempt.
+        #: The namespace of each task that has asked a question, until one such task of that namespace begins again.
         self._askers = askers
         #: The tasks with an answer that withholds an approval. Any other node may find that it need not ask again.
         self._unapproved = unapproved
@@ -70,22 +70,23 @@ class Watcher(BaseCallbackHandler):
             check_results(graph, saved)
 
     def check_result(self, task: str, *, took_answers: bool) -> None:
-        """Is called before a node's result is saved. The namespace of a subgraph has the task that calls it."""
+        """Is called before a node's result is saved."""
         if task in self._unapproved and not took_answers and not self.failure:
             self.failure = refuse_change("an approval that was withheld")
-        self._check(any(task in ns for ns in self._askers.values()))
+        self.check()
 
     def check_step(self, ns: str) -> None:
-        """Is called before a graph or a subgraph saves its next checkpoint."""
-        self._check(ns in self._askers.values())
+        """Is called before a graph or a subgraph saves its next checkpoint.
 
-    def check_end(self, *, is_asking: bool) -> None:
-        """Is called when the graph has returned. A new question may have kept it from reaching an earlier one."""
-        self._check(bool(self._askers) and not is_asking)
-
-    def _check(self, has_skipped_asker: bool) -> None:
-        if has_skipped_asker and not self.failure:
+        A graph that continues must run a node that has asked. But a node may find that it need not ask again, or call
+        the subgraph that has asked. That is no failure: the node's effects would be repeated in a new turn.
+        """
+        if ns in self._askers.values() and not self.failure:
             self.failure = refuse_change("a node that has asked a question")
+        self.check()
+
+    def check(self) -> None:
+        """Raises the run's failure, if it has one."""
         if self.failure:
             raise self.failure
 
@@ -94,7 +95,8 @@ class Watcher(BaseCallbackHandler):
     ) -> None:
         metadata = metadata or {}
         task = metadata.get("langgraph_checkpoint_ns", "").rpartition(":")[2]
-        self._askers.pop(task, None)
+        if (resumed := self._askers.get(task)) is not None:
+            self._askers = {other: ns for other, ns in self._askers.items() if ns != resumed}
         if task and options.get("name") == metadata.get("langgraph_node"):
             self._nodes[run_id] = _Node(task, _find_runner())
 
