@@ -63,9 +63,10 @@ chat-page: sdk
 # The limit is for tests that hang. Vet has a target of its own.
 GOTEST = $(GO) test $(FEWER_GCS) -vet=off -timeout 20m
 
-# Packages are tested in the order in which they are named, two at a time: those that take
-# longest come first.
-LONGEST = ./server ./cluster ./test/sim ./cli ./store
+# Packages are tested in the order in which they are named: those that take longest come first.
+LONGEST = ./test/sim ./server ./cluster ./cli ./store
+# Tests with real nodes wait for much of their time, so it takes three packages to keep two processors busy.
+PACKAGES_AT_ONCE ?= 3
 
 # Packages with goroutines of their own, except those that start whole clusters or take long: see race-others.
 CONCURRENT = ./internal/worker ./internal/client ./cluster/group ./internal/gateway/web ./internal/env/gopool ./internal/net/peer ./internal/raft/raftlog ./internal/raft/transport ./membership ./rpcnet/...
@@ -85,7 +86,7 @@ test: ## while you work: all tests that start no node, and one of three real nod
 
 .PHONY: test-all
 test-all: ## all Go packages, with real nodes and more random rounds
-	$(GOTEST) -short $(LONGEST) ./...
+	$(GOTEST) -p $(PACKAGES_AT_ONCE) -short $(LONGEST) ./...
 	cd test/jepsen-lite && $(GOTEST) -short ./...
 
 .PHONY: race

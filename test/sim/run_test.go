@@ -130,8 +130,8 @@ func TestSim(t *testing.T) {
 			t.Fatalf("%s is %q: want light or whole", envGrade, name)
 		}
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && !grades[name].light {
-				t.Skip("make sim runs it")
+			if testing.Short() && os.Getenv(envSeeds) == "" {
+				t.Skip("make check-sim runs it")
 			}
 			if os.Getenv(envSeeds) == "" {
 				for _, seed := range parseSeeds(t, seedDefault) {
