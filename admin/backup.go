@@ -41,7 +41,7 @@ type BackupStatus struct {
 	UnarchivedUS int64 `json:"unarchived_us,omitempty"`
 	// AwaitsBase is set from the beginning of a chain, or from a gap, until the next base is complete.
 	AwaitsBase bool `json:"awaits_base,omitempty"`
-	// Gaps counts the gaps in the present chains. LastGap is the last moment before the newest gap.
+	// Gaps counts the gaps and the losses in the present chains. LastGap is the last moment before the newest gap.
 	Gaps    uint64    `json:"gaps,omitempty"`
 	LastGap time.Time `json:"last_gap,omitzero"`
 	// Chains has an element for each cell whose leader has responded; see [Status.HasAllChains].

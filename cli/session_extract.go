@@ -225,7 +225,7 @@ func checkHasEnds(a *openedArchive, plan archive.Plan, live admin.Status) error 
 
 // checkIdle fails unless the chains that end early have all that the running cluster has shipped. Only then were their cells idle.
 func checkIdle(a *openedArchive, ends []archive.EarlyEnd, live admin.Status) error {
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: live.ClusterID}, time.Time{})
+	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: live.ClusterID})
 	if err != nil {
 		return err
 	}

@@ -104,7 +104,7 @@ func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedAr
 // plan returns the plan for the moment of the flags. With a cell, it covers only that cell. own is the id of the running
 // cluster, or empty.
 func (s *sourceFlags) plan(a *openedArchive, own, cell string) (archive.Plan, error) {
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: s.fromCluster, Preferred: own}, s.at.Time)
+	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: s.fromCluster, Preferred: own})
 	if err != nil {
 		return archive.Plan{}, err
 	}

@@ -22,8 +22,8 @@ type listedJSON struct {
 	Losses []admin.BackupLoss `json:"losses"`
 	// Doubts holds the times that --at refuses.
 	Doubts []listedDoubt `json:"doubts"`
-	// Former holds the chains whose files no cluster deletes any more.
-	Former []listedChain `json:"former_chains"`
+	// Chains holds all chains at the target.
+	Chains []listedChain `json:"chains"`
 }
 
 type listedInterval struct {
@@ -44,8 +44,9 @@ type listedDoubt struct {
 }
 
 type listedChain struct {
-	Prefix string `json:"prefix"` // of the names of its files
-	Bytes  int64  `json:"bytes"`
+	Name  string `json:"name"` // as in the status of its cluster
+	Cell  string `json:"cell"`
+	Bytes int64  `json:"bytes"`
 }
 
 func newSnapshotListCmd(con *console) *cobra.Command {
@@ -86,17 +87,14 @@ func listTarget(ctx context.Context, target backup.Target) (listedJSON, error) {
 	if err != nil {
 		return out, err
 	}
-	former := archive.Former(chains)
 	for _, chain := range chains {
-		out.addChain(chain, slices.Contains(former, chain))
+		out.addChain(chain)
 	}
 	return out, nil
 }
 
-func (l *listedJSON) addChain(chain *archive.Chain, isFormer bool) {
-	if isFormer {
-		l.Former = append(l.Former, listedChain{chain.ID.Prefix(), chain.Bytes()})
-	}
+func (l *listedJSON) addChain(chain *archive.Chain) {
+	l.Chains = append(l.Chains, listedChain{Name: chain.ID.String(), Cell: chain.ID.Cell, Bytes: chain.Bytes()})
 	intervals, losses := chain.Intervals(), chain.Losses()
 	for _, loss := range losses {
 		l.Losses = append(l.Losses, admin.BackupLoss{Cell: chain.ID.Cell, From: loss.From, To: loss.To})
@@ -111,8 +109,6 @@ func (l *listedJSON) addChain(chain *archive.Chain, isFormer bool) {
 			row.Note = "lost files follow"
 		case i < len(intervals)-1 || len(chain.SegmentsAfter(row.ToIndex)) > 0:
 			row.Note = "a gap follows"
-		case isFormer:
-			row.Note = "former chain"
 		}
 		l.Intervals = append(l.Intervals, row)
 	}
@@ -140,10 +136,25 @@ func (l listedJSON) printText(w io.Writer) {
 	for _, d := range l.Doubts {
 		fmt.Fprintf(w, "  cell %s: %v\n", d.Cell, d.Doubt)
 	}
-	if len(l.Former) > 0 {
-		fmt.Fprintln(w, "\nThe newest cluster does not delete the files of these former chains. Delete them when you no longer need them:")
+	l.printChains(w)
+}
+
+// printChains explains how to delete a chain, if a cell has several. The files do not show which of them is in use.
+func (l listedJSON) printChains(w io.Writer) {
+	cells := map[string]bool{}
+	for _, c := range l.Chains {
+		cells[c.Cell] = true
 	}
-	for _, c := range l.Former {
-		fmt.Fprintf(w, "  %s*  (%s)\n", c.Prefix, formatSize(uint64(c.Bytes)))
+	if len(cells) == len(l.Chains) {
+		return
 	}
+	fmt.Fprintln(w, "\nThe location has these chains:")
+	for _, c := range l.Chains {
+		fmt.Fprintf(w, "  %s  (%s)\n", c.Name, formatSize(uint64(c.Bytes)))
+	}
+	fmt.Fprintf(
+		w,
+		"`baton status` names the chains that a cluster writes, and it prunes only those. The files of a chain begin with %sCHAIN.\n",
+		archive.NamePrefix,
+	)
 }

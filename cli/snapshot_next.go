@@ -122,7 +122,10 @@ func printRestored(w io.Writer, r restoredJSON) {
 	if r.CountsTime {
 		fmt.Fprintln(w, "\nThe time since that state counts, so sessions expire at once if their TTL has passed meanwhile.")
 	} else {
-		fmt.Fprintln(w, "\nEach session keeps the time that was left of its TTL. To let the time since count, restore with --count-time.")
+		fmt.Fprintln(
+			w,
+			"\nEach session keeps at least the time that was left of its TTL. To let the time since count, restore with --count-time.",
+		)
 	}
 	if r.IsEarlier {
 		fmt.Fprintf(w, "\nNote: %s.\n", earlierMomentNote(r.At))

@@ -28,7 +28,7 @@ func newSnapshotVerifyCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify DIR|s3://BUCKET/PREFIX",
 		Short: "Replay a continuous backup, and compare its hashes with those that the cluster had",
-		Long: "Reads every file of the newest cluster's backup, replays it in TMPDIR, and compares it with the cluster's\n" +
+		Long: "Reads every file of one cluster's backup, replays it in TMPDIR, and compares it with the cluster's\n" +
 			"manifest. It lists all that cannot be restored. The exit code is 5 if a file is missing, damaged or foreign,\n" +
 			"or a hash differs. The backup alone cannot show that its newest segments are missing: add --live.",
 		Example: "  baton snapshot verify s3://backups/shop --backup-key-file backup.key --live",
@@ -69,7 +69,7 @@ func (c *snapshotVerify) run(ctx context.Context, args []string) error {
 			),
 		}
 	}
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: c.source.fromCluster}, c.source.at.Time)
+	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: c.source.fromCluster})
 	if err != nil {
 		return err
 	}

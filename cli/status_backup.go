@@ -42,12 +42,15 @@ func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
 			formatSize(b.Bytes),
 		)
 	}
+	for _, chain := range b.Chains {
+		fmt.Fprintf(w, "  chain %s\n", chain.Name)
+	}
 	for _, loss := range b.Losses {
 		fmt.Fprintf(w, "  the backups of cell %s have lost files, so the moments between %s and %s cannot be restored\n",
 			loss.Cell, archive.FormatTime(loss.From), archive.FormatTime(loss.To))
 	}
-	if len(b.Losses) == 0 && b.Gaps > 0 && (b.RetainUS == 0 || now.Sub(b.LastGap).Microseconds() < b.RetainUS) {
-		fmt.Fprintf(w, "  the backups have had a gap after %s: see `baton snapshot list`\n", archive.FormatTime(b.LastGap))
+	if !b.LastGap.IsZero() && (b.RetainUS == 0 || now.Sub(b.LastGap).Microseconds() < b.RetainUS) {
+		fmt.Fprintf(w, "  the backups have a gap after %s: see `baton snapshot list`\n", archive.FormatTime(b.LastGap))
 	}
 	if b.ClockStepUS != 0 {
 		direction := "ahead of"

@@ -16,7 +16,7 @@ type Moment struct {
 	Time time.Time
 	// Index selects the state after that log entry. Each cell has its own indexes, so a restore of all cells needs Time.
 	Index uint64
-	// FromCluster is the hexadecimal id of the cluster whose backup is meant. Empty: the cluster that ran at that time.
+	// FromCluster is the hexadecimal id of the cluster whose backup is meant. It is required if the target has several.
 	FromCluster string
 	// OnProgress, if set, is called often with the bytes that have been read, and with the bytes to read.
 	OnProgress func(done, total int64)

@@ -115,6 +115,8 @@ func noteGap(tx *state.Tx, until uint64, res *wire.Result) {
 	update(tx, state.Archives, old, func(a *wire.ArchiveProgress) {
 		if a.UnprotectedUnixUs == 0 {
 			a.Gaps++
+		}
+		if a.UnprotectedUnixUs == 0 || len(a.Manifest.GetLosses()) > 0 && a.BaseIndex >= a.Start {
 			a.GapUnixUs = a.UnixUs
 		}
 		a.UnprotectedUnixUs = cmp.Or(a.UnprotectedUnixUs, a.UnixUs)

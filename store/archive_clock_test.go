@@ -34,11 +34,17 @@ func (h archiveHarness) timeUS() int64 {
 	return h.s.ArchiveTimeUS(h.s.EntryTimeUS(), int64(h.s.EntryTimeUS())+h.s.ClocksOffsetUS())
 }
 
-// step reports a step of the voters' clocks.
+// step reports a step of the voters' clocks. As the leader does, it adds an adjustment to a report that makes log time jump.
 func (h archiveHarness) step(us int64, atElection bool) {
 	cmd := h.syncCmd(uint64(us))
 	cmd.GetSyncTime().AtElection = atElection
 	h.ok(cmd)
+	if us > 0 && h.s.WallClock().GetPendingUs() == 0 {
+		adjustment := h.syncCmd(0)
+		adjustment.GetSyncTime().SinceUs = cmd.GetSyncTime().SinceUs
+		adjustment.GetSyncTime().Decision = wire.JumpDecision_JUMP_DECISION_DISMISS
+		h.ok(adjustment)
+	}
 }
 
 // wait lets some time pass, after which the leader asks to follow the clocks.
@@ -52,6 +58,9 @@ func TestArchiveTimeIgnoresAShortStep(t *testing.T) {
 		h := newArchiveHarness(t)
 		began, offset := h.timeUS(), h.s.WallClock().GetOffsetUs()
 		h.step(stepUS, false)
+		if from := h.clock().GetOpen().GetFromUnixUs(); from != began+min(stepUS, 0) {
+			t.Errorf("after a step of %d at %d, the times are in doubt from %d", stepUS, began, from)
+		}
 		h.wait(time.Minute)
 		if got := h.timeUS() - began; got != minuteUS || h.clock().GetOpen() == nil {
 			t.Errorf("a minute after a step of %d, the time has grown by %d: %v", stepUS, got, h.clock())
@@ -134,5 +143,17 @@ func TestLossMakesABaseDue(t *testing.T) {
 	h.ok(baseCmd())
 	if p := h.s.Archive(); p.NeedsBase() || p.UnprotectedUnixUs != 0 || len(p.Manifest.Bases) != 2 {
 		t.Errorf("after the next base: %v", p)
+	}
+}
+
+func TestRecoveredClusterInheritsItsTarget(t *testing.T) {
+	h := newArchiveHarness(t)
+	if err := h.s.RecoverAsNewCluster(recovery(h.s, 0)); err != nil || !h.s.Archive().GetInheritsTarget() {
+		t.Fatalf("%v: %v", h.s.Archive(), err)
+	}
+	h.index = h.s.Index()
+	h.ok(policyCmd(2, "/b"))
+	if h.s.Archive().GetInheritsTarget() {
+		t.Error("a new target counts as inherited")
 	}
 }

@@ -46,7 +46,7 @@ func noteManifest(tx *state.Tx, found *wire.ArchiveManifest, res *wire.Result) {
 }
 
 // noteInspection records the losses that the leader has found at the target, and which files it may delete. A new loss
-// counts as a gap.
+// raises the count of gaps, which has an alert.
 func noteInspection(tx *state.Tx, found *wire.ArchiveInspection, res *wire.Result) {
 	old := tx.Archive()
 	switch {
@@ -59,9 +59,8 @@ func noteInspection(tx *state.Tx, found *wire.ArchiveInspection, res *wire.Resul
 	}
 	update(tx, state.Archives, old, func(a *wire.ArchiveProgress) {
 		m := a.Manifest
-		if i := slices.IndexFunc(found.Losses, m.IsNewLoss); i >= 0 {
+		if slices.ContainsFunc(found.Losses, m.IsNewLoss) {
 			a.Gaps++
-			a.GapUnixUs = max(a.GapUnixUs, found.Losses[i].FromUnixUs)
 		}
 		if found.NeedsBase {
 			m.BaseWanted = tx.Index()

@@ -124,4 +124,7 @@ func beginNewChain(tx *state.Tx, b Recovery) {
 		})
 	}
 	resetArchive(tx, b.WallUS)
+	if tx.Archive() != nil && tx.FeatureLevel() >= wire.ManifestLevel {
+		update(tx, state.Archives, tx.Archive(), func(a *wire.ArchiveProgress) { a.InheritsTarget = true })
+	}
 }

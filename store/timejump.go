@@ -40,7 +40,7 @@ func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 		reconcileArchiveClock(tx, clockReport{sinceUS: tx.EntryTimeUS()})
 	default:
 		report := clockReport{
-			sinceUS:     state.TimeLeft(min(cmp.Or(c.GetSinceUs(), tx.TimeUS()), tx.TimeUS()), tx.JumpedUS()),
+			sinceUS:     entryTimeAt(old, min(cmp.Or(c.GetSinceUs(), tx.TimeUS()), tx.TimeUS())),
 			atElection:  c.GetAtElection(),
 			isConfirmed: c.GetDecision() == wire.JumpDecision_JUMP_DECISION_CONFIRM,
 		}
@@ -55,6 +55,17 @@ func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 		}
 		reconcileArchiveClock(tx, report)
 	}
+}
+
+// entryTimeAt converts a recent log time to the time of entries, which lacks the jumps up to then.
+func entryTimeAt(clock *wire.WallClock, logTimeUS uint64) uint64 {
+	jumpedUS := clock.GetJumpedUs()
+	for _, j := range clock.GetJumps() {
+		if logTimeUS < j.GetToUs() {
+			jumpedUS -= j.GetToUs() - j.GetFromUs()
+		}
+	}
+	return state.TimeLeft(logTimeUS, jumpedUS)
 }
 
 // syncClock records in clock the wall-clock time that the SyncTime c reports, and returns by how many microseconds log

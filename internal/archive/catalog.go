@@ -1,7 +1,10 @@
 package archive
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -82,64 +85,22 @@ func (c *Cluster) NewestBase() (newest Cut) {
 	return newest
 }
 
-// silenceMax is how long a cluster may upload nothing, and still count as running. An idle cluster uploads each hour.
-const silenceMax = 2 * time.Hour
-
-// Former returns the chains of a List that no leader continues or prunes: those of clusters that a restore or a recovery
-// has replaced, those from before the recovery of a cell, and those of removed cells. The newest cluster of each lineage
-// counts as running, however old its files are.
-func Former(chains []*Chain) []*Chain {
-	var former []*Chain
-	clusters := Clusters(chains)
-	for _, present := range clusters {
-		isLater := func(c *Cluster) bool { return LineageOf(c.ID) == LineageOf(present.ID) && c.End.After(present.End) }
-		if !slices.ContainsFunc(clusters, isLater) {
-			former = append(former, present.formerChains(chains)...)
-		}
-	}
-	return former
-}
-
-// formerChains returns the chains of c and of its lineage that c has left behind.
-func (c *Cluster) formerChains(chains []*Chain) []*Chain {
-	plan, err := c.PlanAll(Moment{})
-	return slices.DeleteFunc(slices.Clone(chains), func(chain *Chain) bool {
-		cut, found := plan.Find(chain.ID.Cell)
-		switch {
-		case LineageOf(chain.ID.Cluster) != LineageOf(c.ID):
-			return true
-		case chain.ID.Cluster != c.ID: // it may be the original, of which c is only a copy
-			isRecent := func(other *Chain) bool {
-				return other.ID.Cluster == chain.ID.Cluster && c.End.Sub(other.lastTime()) < silenceMax
-			}
-			return slices.ContainsFunc(chains, isRecent)
-		case len(chain.Bases) == 0 && c.End.Sub(chain.lastTime()) < silenceMax, len(chain.Files()) == 0: // its first base is under way
-			return true
-		default:
-			return err != nil || plan.IsEarlier || found && cut.Chain == chain
-		}
-	})
-}
-
 // Choice says which of the clusters at a target is meant. Both fields are optional hexadecimal ids.
 type Choice struct {
 	Required string
-	// Preferred is chosen if its archive had begun at the moment.
+	// Preferred is chosen if no cluster is required, and the target has it.
 	Preferred string
 }
 
-// Choose returns the cluster that ran at a time, or the newest one for the zero time. It fails with BAD_REQUEST if that is
-// in doubt: a cluster that was founded after a disaster, or a copy for a rehearsal, must not be taken for its original.
-func Choose(clusters []*Cluster, choice Choice, at time.Time) (*Cluster, error) {
-	hasBegun := func(c *Cluster) bool { return at.IsZero() || !c.Start.After(at) }
-	var chosen *Cluster
+// Choose returns the cluster that a choice names, or the only one. It fails with BAD_REQUEST rather than guess among
+// several: their files cannot tell a successor from a drill, or from an attempt that was given up.
+func Choose(clusters []*Cluster, choice Choice) (*Cluster, error) {
+	var described []string
 	for _, c := range clusters {
-		if c.ID == choice.Required || choice.Required == "" && c.ID == choice.Preferred && hasBegun(c) {
+		if c.ID == cmp.Or(choice.Required, choice.Preferred) {
 			return c, nil
 		}
-		if chosen == nil || hasBegun(c) {
-			chosen = c
-		}
+		described = append(described, fmt.Sprintf("%s (%s to %s)", c.ID, FormatTime(c.Start), FormatTime(cmp.Or(c.End, c.Start))))
 	}
 	switch {
 	case choice.Required != "":
@@ -148,30 +109,17 @@ func Choose(clusters []*Cluster, choice Choice, at time.Time) (*Cluster, error) 
 			"the archive has no base of cluster %s: `baton snapshot list` prints the clusters",
 			choice.Required,
 		)
-	case chosen == nil:
+	case len(clusters) == 0:
 		return nil, wire.Errorf(
 			wire.Code_BAD_REQUEST,
 			"there is no archive with a base here: check the location with `baton snapshot list`",
 		)
+	case len(clusters) > 1:
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the archive has several clusters, as after a restore: %s. Choose one with --from-cluster",
+			strings.Join(described, ", "),
+		)
 	}
-	for _, other := range clusters {
-		switch {
-		case other == chosen:
-		case LineageOf(other.ID) != LineageOf(chosen.ID):
-			return nil, wire.Errorf(
-				wire.Code_BAD_REQUEST,
-				"the archive has the unrelated clusters %s and %s: choose one with --from-cluster",
-				other.ID,
-				chosen.ID,
-			)
-		case hasBegun(other) && other.End.After(chosen.Start):
-			return nil, wire.Errorf(
-				wire.Code_BAD_REQUEST,
-				"the clusters %s and %s have written to the archive at the same time, as an original and its copy do: choose one with --from-cluster",
-				other.ID,
-				chosen.ID,
-			)
-		}
-	}
-	return chosen, nil
+	return clusters[0], nil
 }

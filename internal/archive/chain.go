@@ -87,15 +87,6 @@ func (c *Chain) firstTime() time.Time {
 	return time.Time{}
 }
 
-func (c *Chain) lastTime() (last time.Time) {
-	for _, f := range c.Files() {
-		if f.Time.After(last) {
-			last = f.Time
-		}
-	}
-	return last
-}
-
 // Bytes returns the size of all bases and segments of the chain.
 func (c *Chain) Bytes() int64 { return sizeOf(c.Bases) + sizeOf(c.Segments) + sizeOf(c.Cut) }
 

@@ -99,6 +99,9 @@ func (c *Cluster) CutThrough(cell string, index uint64) (cut Cut, isWhole bool, 
 
 // resolveTime returns the time of a restore, which is the archive's end for the zero time. h must have begun by then.
 func (c *Cluster) resolveTime(h *history, at time.Time) (time.Time, error) {
+	if len(h.intervals) == 0 {
+		return at, h.errLacksEnd()
+	}
 	if at.IsZero() {
 		at = c.End
 	}

@@ -144,22 +144,16 @@ func TestChoose(t *testing.T) {
 	for _, c := range []struct {
 		name, other, files string
 		choice             Choice
-		at                 time.Time
 		want               string
 	}{
-		{"after a restore", restored, "50 51-60", Choice{}, time.Time{}, restored},
-		{"before a restore", restored, "50 51-60", Choice{}, second(20), original},
-		{"a rehearsal", restored, "20 21-60", Choice{}, time.Time{}, ""},
-		{"a rehearsal beside the running cluster", restored, "20 21-60", Choice{Preferred: original}, time.Time{}, original},
-		{"a cluster that was founded after a disaster", stranger, "50", Choice{}, time.Time{}, ""},
-		{"a named cluster", stranger, "50", Choice{Required: original}, time.Time{}, original},
-		{"a cluster without a base", restored, "51-60", Choice{}, time.Time{}, original},
+		{"a successor or a drill", restored, "50 51-60", Choice{}, ""},
+		{"a drill beside the running cluster", restored, "20 21-60", Choice{Preferred: original}, original},
+		{"a cluster that was founded after a disaster", stranger, "50", Choice{}, ""},
+		{"a named cluster", stranger, "50", Choice{Required: original, Preferred: stranger}, original},
+		{"a cluster without a base", restored, "51-60", Choice{}, original},
 	} {
-		chosen, err := Choose(
-			Clusters(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(c.other, "first", c.files)))),
-			c.choice,
-			c.at,
-		)
+		files := slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(c.other, "first", c.files))
+		chosen, err := Choose(Clusters(groupFiles(files)), c.choice)
 		if (err != nil) != (c.want == "") || err == nil && chosen.ID != c.want {
 			t.Errorf("%s: %+v, %v", c.name, chosen, err)
 		}
@@ -182,29 +176,6 @@ func TestRetentionKeepsTheWindow(t *testing.T) {
 				list[0].Start().Last > uint64(max(cutoff, 10)) {
 				t.Errorf("up to second %d, the files %s are left", cutoff, wordsOf(files...))
 			}
-		}
-	}
-}
-
-func TestFormer(t *testing.T) {
-	chains := groupFiles(slices.Concat(
-		filesOf(original, "first", "1 2-5"),
-		filesOf(restored, "first", "8010:1 8011-8020:1 8021-8030"),
-		filesOf(restored, "b", "8010:-1 8011-8025:5"),
-	))
-	if former := Former(chains); len(former) != 2 || former[0].ID.Cluster != original || former[1].ID.Cell != "b" {
-		t.Errorf("the former chains are %v", former)
-	}
-}
-
-func TestRunningClusterIsNotFormer(t *testing.T) {
-	for name, other := range map[string][]File{
-		"a copy":                      filesOf(restored, "first", "20 21-60"),
-		"a copy of an idle cluster":   filesOf(restored, "first", "3000 3001-3060"),
-		"a cluster that is unrelated": filesOf(stranger, "first", "90000 90001-90060"),
-	} {
-		if former := Former(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), other))); len(former) > 0 {
-			t.Errorf("beside %s, the chain %v is offered for deletion", name, former[0].ID)
 		}
 	}
 }

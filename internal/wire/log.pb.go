@@ -10438,9 +10438,10 @@ type ArchiveProgress struct {
 	Gaps              uint64 `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	GapUnixUs         int64  `protobuf:"varint,12,opt,name=gap_unix_us,json=gapUnixUs,proto3" json:"gap_unix_us,omitempty"` // when the last gap began
 	// From ManifestLevel on, nothing is uploaded until the leader has marked the target, and has committed a manifest.
-	Manifest      *ArchiveManifest `protobuf:"bytes,13,opt,name=manifest,proto3" json:"manifest,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Manifest       *ArchiveManifest `protobuf:"bytes,13,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	InheritsTarget bool             `protobuf:"varint,14,opt,name=inherits_target,json=inheritsTarget,proto3" json:"inherits_target,omitempty"` // a restore or a recovery has taken the target over, so it should have the mark already
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ArchiveProgress) Reset() {
@@ -10557,6 +10558,13 @@ func (x *ArchiveProgress) GetManifest() *ArchiveManifest {
 		return x.Manifest
 	}
 	return nil
+}
+
+func (x *ArchiveProgress) GetInheritsTarget() bool {
+	if x != nil {
+		return x.InheritsTarget
+	}
+	return false
 }
 
 // ArchiveManifest records what a cell has uploaded to its target. Its lists are bounded, and begin with the oldest element.
@@ -18160,7 +18168,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"needs_keys\x18\x02 \x01(\bR\tneedsKeys\"r\n" +
 	"\x0fSetBackupPolicy\x123\n" +
 	"\x06policy\x18\x01 \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\x06policy\x12*\n" +
-	"\x05maker\x18\x02 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\"\xa1\x03\n" +
+	"\x05maker\x18\x02 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\"\xca\x03\n" +
 	"\x0fArchiveProgress\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\x04R\x05start\x12\x14\n" +
@@ -18178,7 +18186,8 @@ const file_wire_log_proto_rawDesc = "" +
 	" \x01(\x03R\x11unprotectedUnixUs\x12\x12\n" +
 	"\x04gaps\x18\v \x01(\x04R\x04gaps\x12\x1e\n" +
 	"\vgap_unix_us\x18\f \x01(\x03R\tgapUnixUs\x12:\n" +
-	"\bmanifest\x18\r \x01(\v2\x1e.baton.wire.v1.ArchiveManifestR\bmanifest\"\xc5\x02\n" +
+	"\bmanifest\x18\r \x01(\v2\x1e.baton.wire.v1.ArchiveManifestR\bmanifest\x12'\n" +
+	"\x0finherits_target\x18\x0e \x01(\bR\x0einheritsTarget\"\xc5\x02\n" +
 	"\x0fArchiveManifest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x121\n" +
 	"\x05bases\x18\x02 \x03(\v2\x1b.baton.wire.v1.ArchivedFileR\x05bases\x12/\n" +

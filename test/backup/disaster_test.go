@@ -84,31 +84,20 @@ func destroy(t *testing.T, c *localcluster.Cluster, survivors ...*localcluster.N
 	}
 }
 
-// restoreAll restores each cell into its first node from the bucket, and starts all nodes.
-func restoreAll(t *testing.T, c *localcluster.Cluster, store *store) {
+// restoreAll restores each cell into its first node from the backup of a cluster in the bucket, and starts all nodes.
+func restoreAll(t *testing.T, c *localcluster.Cluster, store *store, cluster string) {
 	var further []string
 	for i := 0; i < len(c.Nodes); i += localcluster.Size {
 		n := c.Nodes[i]
-		args := []string{
-			"snapshot",
-			"restore",
-			location,
-			"--backup-endpoint",
-			store.endpoint,
-			"--name",
-			n.Name,
-			"--data",
-			filepath.Join(c.Dir, n.Name),
-			"--mgmt-addr",
-			n.Mgmt,
-		}
+		args := []string{"snapshot", "restore", location, "--backup-endpoint", store.endpoint, "--from-cluster", cluster}
+		args = append(args, "--name", n.Name, "--data", filepath.Join(c.Dir, n.Name), "--mgmt-addr", n.Mgmt)
 		if n.Cell != "" {
 			args = append(append(args, "--cell", n.Cell), further...)
 		}
 		var out server.Restored
 		rig.Must(t, runBaton(&out, args...))
 		t.Logf("cell %q has reached index %d, of %v; earlier than asked for: %v", n.Cell, out.ReachedIndex, out.ReachedTime, out.IsEarlier)
-		further = []string{"--cluster-id", out.ClusterID, "--from-cluster", out.FromCluster, "--at", out.At.Format(time.RFC3339Nano)}
+		further = []string{"--cluster-id", out.ClusterID, "--at", out.At.Format(time.RFC3339Nano)}
 	}
 	rig.Must(t, c.Run(t.Context()))
 }
@@ -151,7 +140,7 @@ func loseAllDisks(t *testing.T, c *localcluster.Cluster, store *store) {
 	destroy(t, c)
 	stop()
 	load.Wait()
-	restoreAll(t, c, store)
+	restoreAll(t, c, store, st.ClusterID)
 	checkCounters(t, c, counters, store.proxy.goBack(lost, lossMax), lost)
 }
 
@@ -174,8 +163,10 @@ func TestAllDisksAreLost(t *testing.T) {
 		counters = append(counters, openCounters(t, c)...)
 		awaitShipped(t, c)
 		rig.Must(t, runBaton(nil, "snapshot", "verify", location, "--backup-endpoint", store.endpoint, "--live"))
+		st, err := c.Status(t.Context())
+		rig.Must(t, err)
 		destroy(t, c)
-		restoreAll(t, c, store)
+		restoreAll(t, c, store, st.ClusterID)
 		checkCounters(t, c, counters, time.Now(), time.Now())
 	}
 	restoreNewChain()

@@ -154,7 +154,7 @@ func (a *faultyArchive) damageFile() {
 // restore returns nil if the restore is refused.
 func (a *faultyArchive) restore(clusters []*archive.Cluster, at archive.Moment) *fsm.FSM {
 	state := fsm.New(nil)
-	cluster, err := archive.Choose(clusters, archive.Choice{}, at.Time)
+	cluster, err := archive.Choose(clusters, archive.Choice{})
 	var plan archive.Plan
 	if err == nil {
 		plan, err = cluster.PlanAll(at)

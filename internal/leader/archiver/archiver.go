@@ -142,7 +142,7 @@ func (a *Archiver) Status() admin.BackupStatus {
 		Continuous: true, RetainUS: int64(v.policy.GetRetainUs()), Last: chain.Time, Gaps: v.progress.GetGaps(),
 		Failures: a.segments.failures.Load() + a.bases.failures.Load(),
 	}
-	if status.Gaps > 0 {
+	if v.progress.GetGapUnixUs() != 0 {
 		status.LastGap = archive.TimeOf(v.progress.GetGapUnixUs())
 	}
 	if since := v.progress.GetUnprotectedUnixUs(); since != 0 {

@@ -35,8 +35,9 @@ func keepMark(ctx context.Context, t backup.Target, v view) error {
 	if err != nil || usage == archive.Marked {
 		return err
 	}
-	// Only the first cell begins to use a directory, and only if it has not uploaded anything that should be there.
-	if usage == archive.Unused && isDirectory(t) && (!v.isFirstCell || v.progress.GetBaseIndex() != 0) {
+	// Only the first cell begins to use a directory, and only if neither it nor its original has used that one before.
+	wasUsed := v.progress.GetBaseIndex() != 0 || v.progress.GetInheritsTarget()
+	if usage == archive.Unused && isDirectory(t) && (!v.isFirstCell || wasUsed) {
 		return v.lineage().ErrNoMark(t)
 	}
 	text := fmt.Sprintf("This is the backup of Baton's cluster %s, and of the clusters that are restored from it.\n", v.chain.Cluster)

@@ -61,10 +61,8 @@ func (p *prober) probeOnce(ctx context.Context, v view) error {
 }
 
 func probe(ctx context.Context, t backup.Target, v view, node string) error {
-	if v.manifest != nil { // before the test file, which an unmarked directory must not get either
-		if err := v.lineage().CheckMark(ctx, t); err != nil {
-			return err
-		}
+	if err := checkDirectory(ctx, t, v); err != nil { // before the test file, which an unmarked directory must not get either
+		return err
 	}
 	if err := CheckWritable(ctx, t, v.policy, node); err != nil || v.level >= wire.ManifestLevel {
 		return err

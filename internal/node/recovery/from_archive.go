@@ -71,7 +71,7 @@ func (c NewCluster) plan(ctx context.Context, from ArchiveSource, out *Replayed)
 	if err != nil {
 		return archive.Cut{}, err
 	}
-	source, err := archive.Choose(archive.Clusters(chains), archive.Choice{Required: from.FromCluster, Preferred: c.ClusterID}, from.Time)
+	source, err := archive.Choose(archive.Clusters(chains), archive.Choice{Required: from.FromCluster, Preferred: c.ClusterID})
 	if err != nil {
 		return archive.Cut{}, err
 	}

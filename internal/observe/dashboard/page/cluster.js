@@ -82,7 +82,7 @@ function backupFigure({ backup, at }) {
   const ago = time => duration(Math.max(1e6, 1000 * (new Date(at) - new Date(time))))
   const end = backup.unarchived_us ? `${duration(Math.max(1e6, backup.unarchived_us))} ago` : 'now'
   if (!backup.first) return figure('Restorable', '–', backup.awaits_base ? 'waiting for a base' : `until ${end}`)
-  const holes = backup.losses ? span('bad', ', with lost files') : backup.gaps > 0 && ', perhaps with gaps'
+  const holes = backup.losses ? span('bad', ', with lost files') : backup.last_gap && ', perhaps with gaps'
   return figure('Restorable', ago(backup.first), [`back from now, until ${end}`, holes])
 }
 
