@@ -176,12 +176,15 @@ func (s *sourceFlags) extractSessions(
 
 func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *openedArchive, wanted selection) (*restore.Extract, error) {
 	own := wanted.live.ClusterID
-	if wanted.isShipped && cmp.Or(s.fromCluster, own) == own && slices.ContainsFunc(a.clusters, func(c *archive.Cluster) bool {
-		return c.ID == own && s.at.Time.After(c.End) && c.CheckTime(wanted.cell, s.at.Time) == nil && checkEnds(c, wanted.live) == nil
-	}) {
+	c, err := s.choose(a, wanted.live, wanted.cell)
+	if err != nil {
+		return nil, err
+	}
+	isPastEnd := c.ID == own && s.at.Time.After(c.End) && c.CheckTime(wanted.cell, s.at.Time) == nil
+	if wanted.isShipped && isPastEnd && checkEnds(c, wanted.live) == nil {
 		s.at = momentFlag{} // the cluster has been idle since its backup's end
 	}
-	plan, err := s.plan(a, own, wanted.cell)
+	plan, err := s.plan(a, wanted.live, wanted.cell)
 	if err != nil {
 		return nil, err
 	}
@@ -225,7 +228,7 @@ func checkHasEnds(a *openedArchive, plan archive.Plan, live admin.Status) error 
 
 // checkIdle fails unless the chains that end early have all that the running cluster has shipped. Only then were their cells idle.
 func checkIdle(a *openedArchive, ends []archive.EarlyEnd, live admin.Status) error {
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: live.ClusterID})
+	cluster, err := archive.Choose(a.clusters, choiceOf(live))
 	if err != nil {
 		return err
 	}

@@ -131,7 +131,7 @@ func (u *undo) rehearse(ctx context.Context, con *console, replaced selection) e
 	if err != nil {
 		return err
 	}
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: u.before.ClusterID})
+	cluster, err := archive.Choose(a.clusters, choiceOf(u.before))
 	if err == nil {
 		err = checkEnds(cluster, u.before)
 	}
@@ -254,7 +254,7 @@ func (c *sessionRestore) runUndo(ctx context.Context, a *admin.Client) error {
 // plan returns the cuts that have all entries since the mark. If the backup lacks some of these entries, doubt says
 // why.
 func (m *restoreMark) plan(a *openedArchive, wanted selection) (plan archive.Plan, doubt string, err error) {
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: wanted.live.ClusterID})
+	cluster, err := archive.Choose(a.clusters, choiceOf(wanted.live))
 	if err != nil {
 		return plan, "", err
 	}

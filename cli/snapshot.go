@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/server"
@@ -150,7 +151,7 @@ func (s *sourceFlags) inspect(ctx context.Context, con *console, source string) 
 		})
 		return info, err
 	}
-	plan, err := s.plan(a, "", "")
+	plan, err := s.plan(a, admin.Status{}, "")
 	if err != nil {
 		return info, err
 	}
@@ -292,6 +293,7 @@ func (c *snapshotRestore) restore(ctx context.Context, con *console, source stri
 		Time:        c.source.at.Time,
 		Index:       c.source.at.Index,
 		FromCluster: c.source.fromCluster,
+		FromChains:  c.source.fromChains,
 		OnProgress:  newProgress(con).report,
 	})
 	out.Next = c.nextSteps(out.SnapshotInfo, func(string) []string {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
 )
@@ -56,6 +57,12 @@ func (s *sourceFlags) addMomentFlags(f *pflag.FlagSet) {
 
 func (s *sourceFlags) addFromClusterFlag(f *pflag.FlagSet) {
 	f.StringVar(&s.fromCluster, "from-cluster", "", "the id of the cluster whose continuous backup is meant, if the location has several")
+	f.StringSliceVar(
+		&s.fromChains,
+		"from-chain",
+		nil,
+		"the chain that is meant, for each cell that has several, as after the cell's recovery",
+	)
 }
 
 // openedArchive is a continuous backup.
@@ -71,7 +78,7 @@ type openedArchive struct {
 // openArchive returns the continuous backup at source. It returns nil if source is a file, or if source has no
 // continuous backup and no flag asks for one.
 func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedArchive, error) {
-	needsArchive := s.at.isSet() || s.fromCluster != ""
+	needsArchive := s.at.isSet() || s.fromCluster != "" || len(s.fromChains) > 0
 	if err := awaitPath(ctx, source); err != nil {
 		return nil, err
 	}
@@ -101,10 +108,29 @@ func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedAr
 	return a, err
 }
 
-// plan returns the plan for the moment of the flags. With a cell, it covers only that cell. own is the id of the running
-// cluster, or empty.
-func (s *sourceFlags) plan(a *openedArchive, own, cell string) (archive.Plan, error) {
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: s.fromCluster, Preferred: own})
+// choiceOf returns the choice of a running cluster, and of the chains that it writes.
+func choiceOf(live admin.Status) archive.Choice {
+	choice := archive.Choice{Required: live.ClusterID}
+	for _, chain := range live.Backup.Chains {
+		choice.PreferredChains = append(choice.PreferredChains, chain.Name)
+	}
+	return choice
+}
+
+// choose returns the cluster and the chains that the flags name, or else those of the running cluster. live is the status of
+// that cluster, or the zero value. With a cell, only the chain of that cell must be certain.
+func (s *sourceFlags) choose(a *openedArchive, live admin.Status, cell string) (*archive.Cluster, error) {
+	choice := choiceOf(live)
+	choice.Required = s.fromCluster
+	choice.Preferred = live.ClusterID
+	choice.RequiredChains = s.fromChains
+	choice.Cell = cell
+	return archive.Choose(a.clusters, choice)
+}
+
+// plan returns the plan for the moment of the flags. With a cell, it covers only that cell. live is as in choose.
+func (s *sourceFlags) plan(a *openedArchive, live admin.Status, cell string) (archive.Plan, error) {
+	cluster, err := s.choose(a, live, cell)
 	if err != nil {
 		return archive.Plan{}, err
 	}

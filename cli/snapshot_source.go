@@ -29,6 +29,7 @@ type sourceFlags struct {
 	// These are for a continuous backup.
 	at          momentFlag
 	fromCluster string
+	fromChains  []string
 }
 
 func (s *sourceFlags) addFlags(f *pflag.FlagSet) {
@@ -43,6 +44,9 @@ func (s *sourceFlags) args() (args []string) {
 	}
 	if s.keyFile != "" {
 		args = append(args, "--backup-key-file", s.keyFile)
+	}
+	for _, chain := range s.fromChains {
+		args = append(args, "--from-chain", chain)
 	}
 	return args
 }

@@ -69,7 +69,7 @@ func (c *snapshotVerify) run(ctx context.Context, args []string) error {
 			),
 		}
 	}
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: c.source.fromCluster})
+	cluster, err := c.source.choose(a, status, "")
 	if err != nil {
 		return err
 	}

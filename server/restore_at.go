@@ -18,6 +18,8 @@ type Moment struct {
 	Index uint64
 	// FromCluster is the hexadecimal id of the cluster whose backup is meant. It is required if the target has several.
 	FromCluster string
+	// FromChains names one chain for each cell that has several in that cluster, as after the cell's recovery.
+	FromChains []string
 	// OnProgress, if set, is called often with the bytes that have been read, and with the bytes to read.
 	OnProgress func(done, total int64)
 }

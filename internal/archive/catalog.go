@@ -85,16 +85,73 @@ func (c *Cluster) NewestBase() (newest Cut) {
 	return newest
 }
 
-// Choice says which of the clusters at a target is meant. Both fields are optional hexadecimal ids.
+// Choice says which of the clusters and chains at a target are meant. All fields are optional.
 type Choice struct {
-	Required string
-	// Preferred is chosen if no cluster is required, and the target has it.
-	Preferred string
+	// Required and Preferred are hexadecimal ids. Preferred is chosen if no cluster is required, and the target has it.
+	Required, Preferred string
+	// RequiredChains and PreferredChains are names of chains. For a cell that has none of the first, the second count.
+	RequiredChains, PreferredChains []string
+	// Cell is the only cell that is of interest.
+	Cell string
 }
 
-// Choose returns the cluster that a choice names, or the only one. It fails with BAD_REQUEST rather than guess among
-// several: their files cannot tell a successor from a drill, or from an attempt that was given up.
+// Choose returns the cluster that a choice names, or the only one, with one chain for each cell. It fails with BAD_REQUEST
+// rather than guess: the files cannot tell a successor from a drill, or from an attempt that was given up.
 func Choose(clusters []*Cluster, choice Choice) (*Cluster, error) {
+	whole, err := chooseCluster(clusters, choice)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range choice.RequiredChains {
+		if !slices.ContainsFunc(whole.Chains, func(c *Chain) bool { return c.ID.String() == name }) {
+			return nil, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"cluster %s has no chain %s: `baton snapshot list` prints the chains",
+				whole.ID,
+				name,
+			)
+		}
+	}
+	chosen := &Cluster{ID: whole.ID}
+	for _, cell := range whole.Cells() {
+		chains := whole.candidateChains(cell, choice)
+		if len(chains) > 1 && cmp.Or(choice.Cell, cell) == cell {
+			return nil, errSeveralChains(chains)
+		}
+		for _, chain := range chains {
+			chosen.add(chain)
+		}
+	}
+	return chosen, nil
+}
+
+// candidateChains returns the chains of a cell that a choice may mean.
+func (c *Cluster) candidateChains(cell string, choice Choice) []*Chain {
+	filter := func(accepts func(*Chain) bool) []*Chain {
+		return slices.DeleteFunc(slices.Clone(c.Chains), func(chain *Chain) bool { return chain.ID.Cell != cell || !accepts(chain) })
+	}
+	for _, names := range [][]string{choice.RequiredChains, choice.PreferredChains} {
+		if named := filter(func(chain *Chain) bool { return slices.Contains(names, chain.ID.String()) }); len(named) > 0 {
+			return named
+		}
+	}
+	return filter(func(chain *Chain) bool { return len(chain.Files()) > 0 })
+}
+
+func errSeveralChains(chains []*Chain) error {
+	var described []string
+	for _, c := range chains {
+		described = append(described, fmt.Sprintf("%v (from %s)", c.ID, FormatTime(c.firstTime())))
+	}
+	return wire.Errorf(
+		wire.Code_BAD_REQUEST,
+		"cell %s has several chains, as after its recovery: %s. Choose one with --from-chain; `baton status` names the present one",
+		chains[0].ID.Cell,
+		strings.Join(described, ", "),
+	)
+}
+
+func chooseCluster(clusters []*Cluster, choice Choice) (*Cluster, error) {
 	var described []string
 	for _, c := range clusters {
 		if c.ID == cmp.Or(choice.Required, choice.Preferred) {

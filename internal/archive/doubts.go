@@ -66,7 +66,7 @@ func (c *Chain) Doubts() []Doubt {
 // CheckTime returns BAD_REQUEST if a time names no certain state of a cell. The empty name means all cells.
 func (c *Cluster) CheckTime(cell string, at time.Time) error {
 	for _, chain := range c.Chains {
-		if cell != "" && chain.ID.Cell != cell || c.isReplacedAt(chain, at) {
+		if cell != "" && chain.ID.Cell != cell {
 			continue
 		}
 		if err := checkDoubts(chain.ID.Cell, chain.Doubts(), at); err != nil {
@@ -74,13 +74,6 @@ func (c *Cluster) CheckTime(cell string, at time.Time) error {
 		}
 	}
 	return nil
-}
-
-// isReplacedAt reports whether a later chain of the same cell had begun at a time.
-func (c *Cluster) isReplacedAt(chain *Chain, at time.Time) bool {
-	return slices.ContainsFunc(c.Chains[slices.Index(c.Chains, chain)+1:], func(later *Chain) bool {
-		return later.ID.Cell == chain.ID.Cell && len(later.Bases) > 0 && !later.Bases[0].Time.After(at)
-	})
 }
 
 func checkDoubts(cell string, doubts []Doubt, at time.Time) error {

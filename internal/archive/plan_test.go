@@ -160,6 +160,37 @@ func TestChoose(t *testing.T) {
 	}
 }
 
+// TestChooseAmongChains: cell b was restored into its cluster, on a machine whose clock is behind.
+func TestChooseAmongChains(t *testing.T) {
+	dead, live := filesOf(original, "b", "20 21-30"), filesOf(original, "b", "5 6-9")
+	for i := range live {
+		live[i].Chain.Log = "1"
+	}
+	clusters := Clusters(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), dead, live)))
+	deadName, liveName := []string{dead[0].Chain.String()}, []string{live[0].Chain.String()}
+	for _, c := range []struct {
+		choice Choice
+		want   string
+	}{
+		{Choice{}, "bad_request"},
+		{Choice{RequiredChains: []string{"a typo"}, PreferredChains: liveName}, "bad_request"},
+		{Choice{PreferredChains: liveName}, "5 6-9 to index 9"},
+		{Choice{RequiredChains: deadName, PreferredChains: liveName}, "20 21-30 to index 30"},
+	} {
+		var plan Plan
+		chosen, err := Choose(clusters, c.choice)
+		if err == nil {
+			plan, err = chosen.PlanCell("b", Moment{})
+		}
+		if got := describePlan(plan, err); got != c.want {
+			t.Errorf("%+v: %s, want %s", c.choice, got, c.want)
+		}
+	}
+	if _, err := Choose(clusters, Choice{Cell: "first"}); err != nil {
+		t.Errorf("for another cell: %v", err)
+	}
+}
+
 // TestRetentionKeepsTheWindow: whenever the deletions stop, each base that is left leads to the end.
 func TestRetentionKeepsTheWindow(t *testing.T) {
 	all := filesOf(original, "first", "10 25 45 1-10 11-20 21-30 31-40 41-50")

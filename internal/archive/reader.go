@@ -79,6 +79,9 @@ func (r *Reader) read(ctx context.Context, f File, onRead func(int64) error, use
 }
 
 func errInFile(f File, err error) error {
+	if errors.Is(err, backup.ErrNoKey) { // the file may be whole
+		return err
+	}
 	code := wire.Code_SNAPSHOT_BAD
 	if wire.CodeOf(err) == wire.Code_WRONG_VERSION {
 		code = wire.Code_WRONG_VERSION

@@ -3,12 +3,14 @@ package archive
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -69,7 +71,7 @@ func (v *verifier) addFault(until time.Time, format string, args ...any) {
 
 // addDamage records a SNAPSHOT_BAD about a file, and returns any other error.
 func (v *verifier) addDamage(f File, err error) error {
-	if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
+	if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD || errors.Is(err, backup.ErrNoKey) {
 		return err
 	}
 	until := f.Time

@@ -18,6 +18,7 @@ type ArchiveSource struct {
 	Time        time.Time
 	Index       uint64
 	FromCluster string
+	FromChains  []string
 	OnProgress  func(done, total int64)
 }
 
@@ -71,7 +72,11 @@ func (c NewCluster) plan(ctx context.Context, from ArchiveSource, out *Replayed)
 	if err != nil {
 		return archive.Cut{}, err
 	}
-	source, err := archive.Choose(archive.Clusters(chains), archive.Choice{Required: from.FromCluster, Preferred: c.ClusterID})
+	choice := archive.Choice{Required: from.FromCluster, Preferred: c.ClusterID, RequiredChains: from.FromChains}
+	if c.ClusterID != "" && cmp.Or(from.FromCluster, c.ClusterID) == c.ClusterID {
+		choice.Cell = cmp.Or(c.Cell, wire.FirstCellName)
+	}
+	source, err := archive.Choose(archive.Clusters(chains), choice)
 	if err != nil {
 		return archive.Cut{}, err
 	}
