@@ -260,7 +260,7 @@ test('a part that an interrupted tool has written beside another is there once',
   )
 })
 
-test('only a broken response is asked for again, and only so often', async () => {
+test('only a broken response is asked for again, and only so often', async t => {
   const broken = new TypeError('terminated')
   const cases = [
     [broken, 3, /cut off/],
@@ -273,6 +273,9 @@ test('only a broken response is asked for again, and only so often', async () =>
     assert.deepEqual([await c.lines(), c.prompts.length], [['q', '|half'], requests])
     assert.match(c.session.state.error, text)
   }
+  // The timer of an answer's deadline does not keep the process alive, and nothing else is pending while the model hangs.
+  const keepAlive = setInterval(() => {}, 1000)
+  t.after(() => clearInterval(keepAlive))
   const slow = startChat({ timeoutMs: 1 })
   slow.respond = barrier()
   await slow.turn('q', [])
