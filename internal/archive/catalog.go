@@ -125,7 +125,8 @@ func Choose(clusters []*Cluster, choice Choice) (*Cluster, error) {
 	return chosen, nil
 }
 
-// candidateChains returns the chains of a cell that a choice may mean.
+// candidateChains returns the chains of a cell that the choice names. If it names none of them, the result has all
+// chains of the cell that have a base or a segment.
 func (c *Cluster) candidateChains(cell string, choice Choice) []*Chain {
 	filter := func(accepts func(*Chain) bool) []*Chain {
 		return slices.DeleteFunc(slices.Clone(c.Chains), func(chain *Chain) bool { return chain.ID.Cell != cell || !accepts(chain) })

@@ -159,7 +159,8 @@ func (c *Chain) Before(base uint64) []File {
 	return slices.DeleteFunc(c.Files(), func(f File) bool { return f.Last > base || f.IsBase() && f.Last == base })
 }
 
-// BaseAt returns the index of the newest base up to a time, or else that of the oldest base. It is 0 without a base.
+// BaseAt returns the log index of the newest base that is not later than the given time. If all bases are later, it
+// returns the index of the oldest base. It returns 0 if the chain has no base.
 func (c *Chain) BaseAt(at time.Time) (index uint64) {
 	for i, base := range c.Bases {
 		if i > 0 && base.Time.After(at) {

@@ -81,8 +81,9 @@ func (c *Cluster) PlanCell(cell string, at Moment) (Plan, error) {
 	return p, nil
 }
 
-// CutThrough returns a cut that begins at or before an index of a cell, and has all later entries up to the first gap.
-// isWhole is set if there is no such gap. The index 0 stands for the cell's oldest base. It fails with BAD_REQUEST if
+// CutThrough returns the files with which to replay all log entries of a cell after the given index: a base from that
+// index or before, and the segments up to the first gap or the chain's end.
+// isWhole is set if no gap follows the index. The index 0 stands for the cell's oldest base. It fails with BAD_REQUEST if
 // the index is outside the archive.
 func (c *Cluster) CutThrough(cell string, index uint64) (cut Cut, isWhole bool, err error) {
 	h := c.historyOf(cell)

@@ -158,7 +158,8 @@ func (f Folder) List(ctx context.Context, prefix string) (map[string]int64, erro
 	return files, nil
 }
 
-// eachEntry calls visit with each entry of the directory, if that exists, and reports each as progress.
+// eachEntry calls visit with each entry of the directory. A directory that does not exist has no entries. Each entry
+// counts as progress of the transfer, so that a long listing is not taken for a directory that hangs.
 func (f Folder) eachEntry(ctx context.Context, visit func(fs.DirEntry) error) error {
 	dir, err := os.Open(string(f))
 	if err != nil {

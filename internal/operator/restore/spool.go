@@ -24,7 +24,7 @@ type spool struct {
 	sealed []byte // a buffer for append
 }
 
-// span is a range of offsets in a spool that has whole records.
+// span is a range of bytes in a spool's file. It begins and ends at the boundaries of records.
 type span struct{ From, To int64 }
 
 func newSpool() (*spool, error) {
