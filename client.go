@@ -218,20 +218,6 @@ func (s *Session) Query(ctx context.Context, method string, payload []byte, opti
 	return Reply(r), err
 }
 
-// OpenStream opens a byte stream to a method that the nodes registered with
-// Mux.HandleStream. It carries bulk data or messages (SendMessage, RecvMessage) in both
-// directions, beside the session's calls. When the session moves, the streams of
-// resumable handlers continue without a byte lost or read twice, and others end with
-// STREAM_MOVED. If the owner crashes, a stream ends with STREAM_LOST. The stream also ends
-// with ctx.
-func (s *Session) OpenStream(ctx context.Context, method string, argument []byte) (*Stream, error) {
-	b, err := s.s.OpenStream(ctx, method, argument)
-	if err != nil {
-		return nil, err
-	}
-	return &Stream{b}, nil
-}
-
 // OnPush sets the function that is called with each push, in order. OnPush(nil)
 // discards pushes. Until it is set, the session queues pushes, and when that
 // queue is full, this client's calls that push fail with OUTBOX_FULL. Pushes
@@ -277,7 +263,7 @@ func (s *Session) Done() <-chan struct{} { return s.s.Done() }
 func (s *Session) Err() error { return s.s.Err() }
 
 // Detach leaves the session, which continues to exist for its TTL. Calls that other
-// goroutines are still waiting for fail with NOT_ATTACHED, and streams end: finish them first.
+// goroutines are still waiting for fail with NOT_ATTACHED: finish them first.
 func (s *Session) Detach(ctx context.Context) error { return s.s.Detach(ctx) }
 
 // Close ends the session permanently, for all clients. Without [PermitClose] it fails with

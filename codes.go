@@ -83,7 +83,7 @@ const (
 	CodeOverloaded       = Code(wire.Code_OVERLOADED)
 	CodeInternal         = Code(wire.Code_INTERNAL)
 
-	// A byte stream has ended.
+	// A stream has ended.
 	CodeStreamEnded = Code(wire.Code_STREAM_ENDED)
 	CodeStreamLost  = Code(wire.Code_STREAM_LOST)
 	CodeStreamMoved = Code(wire.Code_STREAM_MOVED)

@@ -86,8 +86,7 @@ var (
 	ErrStateTooNew = &Error{Code: CodeStateTooNew}
 	// ErrUpgradeFailed refuses calls and queries while the application's upgrade hook fails.
 	ErrUpgradeFailed = &Error{Code: CodeUpgradeFailed}
-	// ErrStreamLost and ErrStreamMoved end byte streams that could not follow
-	// their session.
+	// ErrStreamLost and ErrStreamMoved end streams that could not follow their session.
 	ErrStreamLost  = &Error{Code: CodeStreamLost}
 	ErrStreamMoved = &Error{Code: CodeStreamMoved}
 )

@@ -9,7 +9,7 @@ type Permission uint8
 const (
 	// PermitListen lets a client receive pushes and run queries.
 	PermitListen = Permission(wire.Permission_PERMISSION_LISTEN)
-	// PermitCall also lets a client call methods and open byte streams.
+	// PermitCall also lets a client call methods.
 	PermitCall = Permission(wire.Permission_PERMISSION_CALL)
 	// PermitClose also lets a client close the session.
 	PermitClose = Permission(wire.Permission_PERMISSION_CLOSE)

@@ -81,7 +81,7 @@ func digestBatch(d *xxhash.Digest, buf []byte, batch []*wire.BatchedState) {
 	for _, s := range batch {
 		p := s.GetPivot()
 		buf = appendString(buf[:0], p.GetSession())
-		for _, v := range [...]uint64{p.GetEpoch(), p.GetChange(), s.GetStreamsSince(), uint64(len(p.GetWarm()))} {
+		for _, v := range [...]uint64{p.GetEpoch(), p.GetChange(), uint64(len(p.GetWarm()))} {
 			buf = binary.BigEndian.AppendUint64(buf, v)
 		}
 		for _, client := range p.GetWarm() {

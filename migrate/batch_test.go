@@ -16,7 +16,6 @@ func TestDigestCoversBatches(t *testing.T) {
 		"warm":      func(s *wire.BatchedState) { s.Pivot.Warm[0] = []byte("x") },
 		"live":      func(s *wire.BatchedState) { s.Live = []byte("x") },
 		"has live":  func(s *wire.BatchedState) { s.HasLive = true },
-		"since":     func(s *wire.BatchedState) { s.StreamsSince++ },
 	} {
 		s := &wire.BatchedState{Pivot: &wire.BatchedPivot{Session: "s", Warm: [][]byte{[]byte("c")}}}
 		change(s)

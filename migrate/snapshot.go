@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 const (
@@ -31,15 +30,14 @@ const (
 	// connection in the snapshot of a move. The longest string is the identity: a certificate's role and name.
 	connectionTextBytesMax = 128
 	// StateEnvelopeBytesMax is how many bytes the snapshot of a move (wire.ConnectionState) allows for its fields other
-	// than live state and byte streams.
+	// than live state.
 	StateEnvelopeBytesMax = 64 << 10
-	// StreamsBytesMax is how many bytes the snapshot of a move allows for the open byte streams between the session's
-	// handlers and its clients. Each stream may have one flow-control window of unread data, and 16 KiB for its other
-	// fields.
-	StreamsBytesMax = wire.StreamsPerSessionMax * (bytestream.WindowBytes + 16<<10)
+	// retiredStreamsBytesMax is how many bytes a source of release 0.3 may add to a snapshot for its byte streams. The
+	// target ignores those fields, but must not refuse the session for their size.
+	retiredStreamsBytesMax = 16 * (272 << 10)
 	// StateBytesMax is the maximum size of the snapshot of a move (wire.ConnectionState), encoded but not yet
 	// encrypted.
-	StateBytesMax = wire.LiveBytesMax + StreamsBytesMax + StateEnvelopeBytesMax
+	StateBytesMax = wire.LiveBytesMax + retiredStreamsBytesMax + StateEnvelopeBytesMax
 
 	// sealFormat is the version of the layout of a sealed (encrypted) snapshot. The layout is: this version in one
 	// byte, the key's generation in eight bytes, a nonce, and the ciphertext with its tag.
@@ -57,7 +55,6 @@ const (
 // Numbers of the repeated fields of ConnectionState.
 const (
 	cursorsField     protowire.Number = 8
-	streamsField     protowire.Number = 12
 	connectionsField protowire.Number = 15
 	batchField       protowire.Number = 80
 )
@@ -175,8 +172,6 @@ func Digest(cs *wire.ConnectionState) uint64 {
 		buf = append(buf, 0)
 	}
 	buf = appendConnections(buf, cs.GetConnections())
-	buf = appendStreams(buf, cs.GetStreams())
-	buf = binary.BigEndian.AppendUint64(buf, cs.GetStreamsSince())
 	buf = binary.BigEndian.AppendUint64(buf, uint64(len(cs.GetLive())))
 	var d xxhash.Digest
 	d.Reset()
@@ -231,20 +226,10 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 			)
 		}
 	}
-	if err := checkStreams(cs.GetStreams()); err != nil {
-		return err
-	}
 	if err := checkBatch(cs.GetBatch()); err != nil {
 		return err
 	}
 	switch {
-	case cs.GetStreamsSince() > cs.GetSourceEpoch():
-		return wire.Errorf(
-			wire.Code_SNAPSHOT_BAD,
-			"connection state has byte streams since epoch %d, which is after its own, %d",
-			cs.GetStreamsSince(),
-			cs.GetSourceEpoch(),
-		)
 	case cs.GetVersion() != SnapshotVersion:
 		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "connection state has version %d, this node reads %d", cs.GetVersion(), SnapshotVersion)
 	case string(cs.GetClusterId()) != string(b.ClusterID),
@@ -263,7 +248,7 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 // decodeState decodes a ConnectionState. It checks the lengths of the repeated fields before it decodes them, because a
 // small input could otherwise take much memory: an empty element has two bytes encoded, but a hundred decoded.
 func decodeState(plain []byte) (*wire.ConnectionState, error) {
-	var cursors, streams, connections, sessions int
+	var cursors, connections, sessions int
 	for rest := plain; len(rest) > 0; {
 		num, typ, n := protowire.ConsumeTag(rest)
 		if n < 0 {
@@ -283,15 +268,6 @@ func decodeState(plain []byte) (*wire.ConnectionState, error) {
 				return nil, wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "connection state has more than %d connections", CursorsMax)
 			}
 		}
-		if num == streamsField {
-			if streams++; streams > wire.StreamsPerSessionMax {
-				return nil, wire.Errorf(
-					wire.Code_SNAPSHOT_TOO_LARGE,
-					"connection state has more than %d byte streams",
-					wire.StreamsPerSessionMax,
-				)
-			}
-		}
 		if num == batchField {
 			if sessions++; sessions > wire.MoveBatchMax {
 				return nil, errBatchTooLarge()
@@ -300,7 +276,7 @@ func decodeState(plain []byte) (*wire.ConnectionState, error) {
 		rest = rest[n+m:]
 	}
 	cs := &wire.ConnectionState{}
-	if err := proto.Unmarshal(plain, cs); err != nil {
+	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(plain, cs); err != nil {
 		return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "cannot decode connection state: %v", err)
 	}
 	return cs, nil

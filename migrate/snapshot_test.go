@@ -7,10 +7,10 @@ import (
 	"slices"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 func testState() (Binding, *wire.ConnectionState) {
@@ -27,18 +27,6 @@ func testState() (Binding, *wire.ConnectionState) {
 		Cursors:     []*wire.Cursor{{Client: []byte("client"), Answered: 4, PushSent: 2}},
 		Live:        []byte("live"),
 		HasLive:     true,
-		Streams: []*wire.StreamState{
-			{
-				Client:   []byte("client"),
-				Stream:   1,
-				Method:   "m",
-				Argument: []byte("a"),
-				Acked:    5,
-				Cookie:   []byte("c"),
-				Sent:     6,
-				Unread:   []byte("u"),
-			},
-		},
 		Connections: []*wire.Connection{{
 			Client: []byte("client"), Identity: "node n3", Alpn: "baton/1", TlsVersion: 0x0304, CipherSuite: 0x1301,
 			Transport: &wire.Transport{MinRttUs: 1, SmoothedRttUs: 2, LatestRttUs: 3, BytesSent: 4, BytesReceived: 5, PacketsLost: 6},
@@ -159,20 +147,6 @@ func TestSealRefusals(t *testing.T) {
 		"identity": {func(cs *wire.ConnectionState) {
 			cs.Connections[0].Identity = string(make([]byte, connectionTextBytesMax+1))
 		}, wire.Code_SNAPSHOT_BAD},
-		"streams": {func(cs *wire.ConnectionState) {
-			cs.Streams = slices.Repeat(cs.Streams, wire.StreamsPerSessionMax+1)
-		}, wire.Code_SNAPSHOT_TOO_LARGE},
-		"unread": {
-			func(cs *wire.ConnectionState) { cs.Streams[0].Unread = make([]byte, bytestream.WindowBytes+1) },
-			wire.Code_SNAPSHOT_TOO_LARGE,
-		},
-		"cookie": {
-			func(cs *wire.ConnectionState) { cs.Streams[0].Cookie = make([]byte, wire.StreamCookieBytesMax+1) },
-			wire.Code_SNAPSHOT_TOO_LARGE,
-		},
-		"since":    {func(cs *wire.ConnectionState) { cs.StreamsSince = cs.SourceEpoch + 1 }, wire.Code_SNAPSHOT_BAD},
-		"stream 0": {func(cs *wire.ConnectionState) { cs.Streams[0].Stream = 0 }, wire.Code_SNAPSHOT_BAD},
-		"offset":   {func(cs *wire.ConnectionState) { cs.Streams[0].Sent = ^uint64(0) }, wire.Code_SNAPSHOT_BAD},
 	}
 	for name, c := range cases {
 		b, cs := testState()
@@ -242,19 +216,6 @@ func TestDigestCoversFields(t *testing.T) {
 		"push sent": func(cs *wire.ConnectionState) { cs.Cursors[0].PushSent++ },
 		"cursors":   func(cs *wire.ConnectionState) { cs.Cursors = nil },
 		"live":      func(cs *wire.ConnectionState) { cs.Live = []byte("LIVE") },
-		"streams":   func(cs *wire.ConnectionState) { cs.Streams = nil },
-		"since":     func(cs *wire.ConnectionState) { cs.StreamsSince++ },
-		"s client":  func(cs *wire.ConnectionState) { cs.Streams[0].Client = []byte("x") },
-		"stream":    func(cs *wire.ConnectionState) { cs.Streams[0].Stream++ },
-		"method":    func(cs *wire.ConnectionState) { cs.Streams[0].Method += "x" },
-		"argument":  func(cs *wire.ConnectionState) { cs.Streams[0].Argument = []byte("x") },
-		"acked":     func(cs *wire.ConnectionState) { cs.Streams[0].Acked++ },
-		"cookie":    func(cs *wire.ConnectionState) { cs.Streams[0].Cookie = []byte("x") },
-		"s sent":    func(cs *wire.ConnectionState) { cs.Streams[0].Sent++ },
-		"unread":    func(cs *wire.ConnectionState) { cs.Streams[0].Unread = []byte("x") },
-		"ended":     func(cs *wire.ConnectionState) { cs.Streams[0].Ended = true },
-		"code":      func(cs *wire.ConnectionState) { cs.Streams[0].Code++ },
-		"message":   func(cs *wire.ConnectionState) { cs.Streams[0].Message = "x" },
 		"batch":     func(cs *wire.ConnectionState) { cs.Batch = []*wire.BatchedState{{}} },
 		"has live":  func(cs *wire.ConnectionState) { cs.HasLive = false },
 		"whose":     func(cs *wire.ConnectionState) { cs.Connections[0].Client = []byte("x") },
@@ -279,10 +240,14 @@ func TestDigestCoversFields(t *testing.T) {
 		seen[d] = name
 	}
 	fields := cs.ProtoReflect().Descriptor().Fields().Len() + (&wire.Cursor{}).ProtoReflect().Descriptor().Fields().Len() +
-		(&wire.StreamState{}).ProtoReflect().Descriptor().Fields().Len() +
 		(&wire.Connection{}).ProtoReflect().Descriptor().Fields().Len() +
 		(&wire.Transport{}).ProtoReflect().Descriptor().Fields().Len()
-	// Each field of the five messages, transport only through its own fields,
+	for _, retired := range []protowire.Number{12, 16} { // the byte streams of release 0.3
+		if cs.ProtoReflect().Descriptor().Fields().ByNumber(retired) != nil {
+			fields--
+		}
+	}
+	// Each field of the four messages, transport only through its own fields,
 	// and the unchanged one.
 	if want := fields - 1 + 1; len(seen) != want {
 		t.Errorf("%d digests for %d fields: a new field is in no digest", len(seen), want)
@@ -316,9 +281,8 @@ func FuzzUnsealPlaintext(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(plain)
-	f.Add(bytes.Repeat([]byte{0x42, 0}, CursorsMax+1))                // empty cursors
-	f.Add(bytes.Repeat([]byte{0x7a, 0}, CursorsMax+1))                // empty connections
-	f.Add(bytes.Repeat([]byte{0x62, 0}, wire.StreamsPerSessionMax+1)) // empty streams
+	f.Add(bytes.Repeat([]byte{0x42, 0}, CursorsMax+1)) // empty cursors
+	f.Add(bytes.Repeat([]byte{0x7a, 0}, CursorsMax+1)) // empty connections
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		got, _, err := Unseal(testKey, b, sealBytes(t, b, plain))
@@ -344,5 +308,24 @@ func BenchmarkSealUnseal(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// A source of release 0.3 sends the state of its byte streams, beside the largest live state.
+func TestByteStreamsOfTheFormerReleaseAreIgnored(t *testing.T) {
+	b, cs := testState()
+	cs.Live = make([]byte, wire.LiveBytesMax)
+	plain, err := proto.Marshal(cs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const streamsField, unreadField = 12, 8
+	stream := protowire.AppendBytes(protowire.AppendTag(nil, unreadField, protowire.BytesType), make([]byte, 256<<10))
+	for range 16 {
+		plain = protowire.AppendBytes(protowire.AppendTag(plain, streamsField, protowire.BytesType), stream)
+	}
+	_, digest, err := Unseal(testKey, b, sealBytes(t, b, plain))
+	if err != nil || digest != Digest(cs) {
+		t.Errorf("digest %x, want %x; error %v", digest, Digest(cs), err)
 	}
 }

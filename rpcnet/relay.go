@@ -111,11 +111,8 @@ func (r *firstRead) Read(b []byte) (int, error) {
 // owner needs no credentials: this node has authorized the client.
 func forwardedFrame(first *wire.ClientFrame) *wire.ClientFrame {
 	f := proto.Clone(first).(*wire.ClientFrame)
-	switch k := f.GetKind().(type) {
-	case *wire.ClientFrame_Attach:
-		k.Attach.Relay, k.Attach.RelayTo, k.Attach.Credentials, k.Attach.Pass = false, "", nil, nil
-	case *wire.ClientFrame_Stream:
-		k.Stream.Relay, k.Stream.RelayTo = false, ""
+	if a := f.GetAttach(); a != nil {
+		a.Relay, a.RelayTo, a.Credentials, a.Pass = false, "", nil, nil
 	}
 	return f
 }

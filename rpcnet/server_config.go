@@ -30,8 +30,7 @@ const (
 	// time, so the limit keeps a reconnect storm from saturating a small node.
 	// Refused clients retry.
 	HandshakesPerSecondMaxDefault = 2000
-	// StreamsPerConnMaxDefault bounds the streams of one connection: its
-	// sessions' streams and their byte streams.
+	// StreamsPerConnMaxDefault bounds the streams of one connection.
 	StreamsPerConnMaxDefault = 256
 	// SessionsPerConnMaxDefault is below the stream limit, so that a stream is
 	// left for sending the refusal.

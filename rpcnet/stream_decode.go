@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
 const (
@@ -64,10 +63,8 @@ func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
 	case *wire.ClientFrame_Cancel:
 		return f, orNil(checkSeq(k.Cancel.GetSeq(), k.Cancel.GetPrev(), k.Cancel.GetAck()))
 	case *wire.ClientFrame_PushAck, *wire.ClientFrame_Close, *wire.ClientFrame_Detach, *wire.ClientFrame_Confirm,
-		*wire.ClientFrame_StreamAck, *wire.ClientFrame_StreamCancel, *wire.ClientFrame_Signal, *wire.ClientFrame_SignalsWanted:
+		*wire.ClientFrame_Signal, *wire.ClientFrame_SignalsWanted:
 		return f, nil
-	case *wire.ClientFrame_StreamData:
-		return f, orNil(checkStreamData(k.StreamData))
 	}
 	return nil, badRequest("unknown frame kind; the client may be newer")
 }
@@ -82,7 +79,7 @@ func checkFirstFrame(f *wire.ClientFrame) *wire.Error {
 	case *wire.ClientFrame_Attach:
 		return checkAttach(k.Attach)
 	}
-	return checkStream(f.GetStream())
+	return nil
 }
 
 // orNil keeps a nil *wire.Error from becoming a non-nil error.
@@ -177,38 +174,6 @@ func CheckMethod(name string) *wire.Error {
 	return nil
 }
 
-func checkStream(r *wire.StreamReq) *wire.Error {
-	if err := checkSessionIdentifiers(r.GetSession(), r.GetInstance(), r.GetClusterId()); err != nil {
-		return err
-	}
-	if err := CheckMethod(r.GetMethod()); err != nil {
-		return err
-	}
-	switch {
-	case len(r.GetToken()) != wire.StreamTokenBytes:
-		return badRequest("a stream's token must have %d bytes, got %d", wire.StreamTokenBytes, len(r.GetToken()))
-	case len(r.GetArgument()) > wire.StreamArgumentBytesMax:
-		return badRequest("a stream's argument must have at most %d bytes, got %d", wire.StreamArgumentBytesMax, len(r.GetArgument()))
-	case r.GetStream() == 0 || r.GetRead() > r.GetReceived():
-		return badRequest(
-			"stream %d, read %d, received %d: want a number above 0, and nothing read that was not received",
-			r.GetStream(),
-			r.GetRead(),
-			r.GetReceived(),
-		)
-	case len(r.GetRelayTo()) > nodeTextBytesMax:
-		return badRequest("a node id has at most %d bytes", nodeTextBytesMax)
-	}
-	return nil
-}
-
-func checkStreamData(d *wire.StreamData) *wire.Error {
-	if len(d.GetPayload()) > bytestream.ChunkBytesMax {
-		return badRequest("a chunk must have at most %d bytes, got %d", bytestream.ChunkBytesMax, len(d.GetPayload()))
-	}
-	return nil
-}
-
 func checkSessionIdentifiers(session string, instance, cluster []byte) *wire.Error {
 	if err := wire.CheckSessionID(session); err != nil {
 		return err.(*wire.Error)
@@ -261,9 +226,6 @@ func DecodeServerFrame(b []byte) (*wire.ServerFrame, error) {
 	}
 	if r := f.GetRedirect(); r != nil && r.GetOwner().GetHost() == "" {
 		return nil, badRequest("a redirect that names no owner")
-	}
-	if err := checkStreamData(f.GetStreamData()); err != nil {
-		return nil, err
 	}
 	if p := f.GetPivot(); p != nil && (p.GetTarget().GetHost() == "" || p.GetMigration() == 0) {
 		return nil, badRequest("a pivot that names no migration and target")

@@ -185,7 +185,6 @@ func startAccessCluster(t *testing.T) *accessCluster {
 			return checkJWT(ctx, r)
 		}
 		cfg.Mux.HandleInternal("internal", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
-		cfg.Mux.HandleStream("stream", func(*server.ServerStream) error { return nil })
 	}})
 
 	a.op, a.opener = a.Admin(), a.clientWith(a.jwt("ada")("*"), a.User...)
@@ -334,20 +333,8 @@ func (a *accessCluster) trySession(open opener, h holder, shared bool) (can [4]b
 		}
 		can[0] = s.request(&wire.Request{Seq: 1, ReadOnly: true, Method: "echo"})
 		calls := s.request(&wire.Request{Seq: 2, Method: "kv.push"})
-		bytes := a.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
-			Version:  wire.Version,
-			Session:  id,
-			Instance: instance,
-			Token:    append(attached.GetStreamToken(), make([]byte, wire.StreamTokenBytes)...)[:wire.StreamTokenBytes],
-			Stream:   1,
-			Method:   "stream",
-			Born:     attached.GetEpoch(),
-			Relay:    true,
-			RelayTo:  attached.GetNode().GetId(),
-		}}})
-		defer bytes.Close()
-		if streams := bytes.next().GetStreamOpened() != nil; streams != calls || listen && calls {
-			a.t.Errorf("listener: %v, calls: %v, streams: %v", listen, calls, streams)
+		if listen && calls {
+			a.t.Error("a listener can call")
 		}
 		can[1] = can[1] || calls
 		can[3] = s.request(&wire.Request{Seq: 3, Prev: 2, Method: "internal"}) || can[3]

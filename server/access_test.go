@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
@@ -404,68 +407,29 @@ func (c deafConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
-// P9: one user does not take all byte streams of a room.
-func TestMembersShareByteStreams(t *testing.T) {
+// A client of release 0.3 connects its byte streams only if it has a token. They then end, and its calls go on.
+func TestByteStreamOfTheFormerReleaseIsLost(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
-		cfg.Authorize = byName
-		cfg.Mux.HandleStream("wait", func(st *server.ServerStream) error {
-			<-st.Context().Done()
-			return nil
-		})
-	}})
-
-	ctx := rig.Context(t)
-	room, err := c.clientWith("ada", c.User...).Open(ctx, baton.OpenOptions{Shared: true})
-	rig.Must(t, err)
-	for i := range wire.StreamsPerMemberMax + 1 {
-		eve, _ := c.enter(ctx, "eve", room)
-		if _, err := eve.OpenStream(ctx, "wait", nil); errors.Is(err, baton.ErrTooMany) != (i == wire.StreamsPerMemberMax) {
-			t.Errorf("stream %d: %v", i+1, err)
-		}
-	}
-	_, err = room.OpenStream(ctx, "wait", nil)
-	rig.Must(t, err)
-}
-
-// P7: a revoked client opens no byte stream, also while its Detach waits for a handler.
-func TestRevokedClientOpensNoStream(t *testing.T) {
-	t.Parallel()
-	running, release := make(chan struct{}), make(chan struct{})
-	defer close(release)
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
-		cfg.Authorize = byName
-		cfg.Mux.HandleStream("download", func(*server.ServerStream) error { return nil })
-		cfg.Mux.Handle("slow", func(*server.Tx, []byte) ([]byte, error) {
-			close(running)
-			<-release
-			return nil, nil
-		})
-	}})
-
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize = byName }})
 	ctx := rig.Context(t)
 	room, err := c.clientWith("ada", c.User...).Open(ctx, baton.OpenOptions{Shared: true, Node: "n1"})
 	rig.Must(t, err)
-	open, instance := dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.User[0]), randomBytes(wire.IDBytes)
-	eve := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-		Version: wire.Version, Session: room.ID(), Instance: instance, Secret: room.Secret(), Fresh: true, Credentials: []byte("eve"),
+	open := dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.User[0])
+	old := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Version: wire.Version, Session: room.ID(), Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true,
+		Credentials: []byte("eve"),
 	}}})
-	attached := eve.next().GetAttached()
-	eve.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 1, Ack: 1, Attempt: 1, Method: "slow"}}})
-	<-running
-	_, err = c.Nodes[0].Access().Disconnect(ctx, admin.DisconnectRequest{Identity: "eve"})
+	attached, err := proto.Marshal(old.next().GetAttached())
 	rig.Must(t, err)
-	stream := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
-		Version:  wire.Version,
-		Session:  room.ID(),
-		Instance: instance,
-		Token:    attached.GetStreamToken(),
-		Stream:   1,
-		Method:   "download",
-		Born:     attached.GetEpoch(),
-	}}})
-	if f := stream.next(); f.GetBye().GetCode() != wire.Code_NOT_ATTACHED {
+	if token := append([]byte{0xa2, 0x01, 16}, make([]byte, 16)...); !bytes.Contains(attached, token) {
+		t.Errorf("Attached has no field 20 of 16 bytes: %x", attached)
+	}
+	stream := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{}}})
+	if f := stream.next(); f.GetBye().GetCode() != wire.Code_STREAM_LOST {
 		t.Errorf("the byte stream gets %v", f)
+	}
+	if !old.request(&wire.Request{Seq: 1, Method: "kv.push"}) {
+		t.Error("the client's call fails")
 	}
 }
 

@@ -198,7 +198,6 @@ func whoami(frozen *atomic.Value) *server.Mux {
 	mux := server.NewMux()
 	mux.Handle("who", func(tx *server.Tx, _ []byte) ([]byte, error) { return []byte(tx.Identity().Name), nil })
 	mux.HandleRead("who asks", func(v *server.View, _ []byte) ([]byte, error) { return []byte(v.Identity().Name), nil })
-	mux.HandleStream("who streams", func(st *server.ServerStream) error { return st.SendMessage([]byte(st.Identity().Name)) })
 	mux.OnFreeze(func(_ string, f server.Fence) ([]byte, error) {
 		frozen.Store(f.Identity)
 		return nil, nil
@@ -226,18 +225,7 @@ func TestSessionOutlivesItsCredentials(t *testing.T) {
 		rig.Must(t, err)
 		queried, err := s.Query(ctx, "who asks", nil)
 		rig.Must(t, err)
-		st, err := s.OpenStream(ctx, "who streams", nil)
-		rig.Must(t, err)
-		streamed, err := st.RecvMessage()
-		rig.Must(t, err)
-		if who := []string{
-			string(called.Payload),
-			string(queried.Payload),
-			string(streamed),
-		}; !slices.Equal(
-			who,
-			[]string{"ada", "ada", "ada"},
-		) {
+		if who := []string{string(called.Payload), string(queried.Payload)}; !slices.Equal(who, []string{"ada", "ada"}) {
 			t.Errorf("%s the handlers get the identities %q", when, who)
 		}
 	}

@@ -39,8 +39,8 @@ func (n *Node) OpenSession(ctx context.Context, o SessionOptions) (id string, se
 }
 
 // Call runs a method of the application on a session, from any node, and
-// returns the reply. It is meant for HTTP handlers, background jobs, tasks and
-// stream handlers. The session needs no client, and a call does not keep it from
+// returns the reply. It is meant for HTTP handlers, background jobs and
+// tasks. The session needs no client, and a call does not keep it from
 // expiring. The call takes effect once, despite retries, crashes and moves. The
 // handler's error is returned as it would be to a client. Concurrent calls to
 // one session share commits.

@@ -3,7 +3,6 @@ package server_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"slices"
 	"strings"
@@ -60,7 +59,6 @@ func (r *routeTest) newMux() *server.Mux {
 		return nil, tx.SetAlarm("a", time.Now().Add(2*time.Second), nil)
 	})
 	m.OnAlarm(func(*server.Tx, string, []byte) error { r.alarms <- struct{}{}; return nil })
-	m.HandleStream("mirror", func(st *server.ServerStream) error { _, err := io.Copy(st, st); return err })
 	return m
 }
 
@@ -223,12 +221,6 @@ func (r *routeTest) testClients(t *testing.T) {
 			r.wantCount(t, s, "add", 1)
 			if ownerOf(s)/3 != cell {
 				t.Fatalf("%s owns a session of cell %d", s.Owner().Name, cell)
-			}
-			stream, err := s.OpenStream(r.ctx, "mirror", nil)
-			rig.Must(t, err)
-			rig.Must(t, stream.SendMessage([]byte("bytes")))
-			if echo, err := stream.RecvMessage(); string(echo) != "bytes" {
-				t.Errorf("the stream returned %q, %v", echo, err)
 			}
 			rig.Must(t, s.Detach(r.ctx))
 

@@ -206,8 +206,8 @@ type Config struct {
 	OpenBucket func(location, endpoint string) (backup.Target, error)
 	// Mux holds the application's handlers. The default is KV().
 	Mux *Mux
-	// HandlerTimeout bounds each run of a handler, query or hook with a transaction, but not byte
-	// streams or tasks. At the limit the handler's context ends, and its result is discarded. Its
+	// HandlerTimeout bounds each run of a handler, query or hook with a transaction, but not
+	// tasks. At the limit the handler's context ends, and its result is discarded. Its
 	// session waits until it returns. 0: 10 s; negative: no limit.
 	HandlerTimeout time.Duration
 	// TaskGrace is how long after its beginning Shutdown waits for this node's tasks. Their sessions

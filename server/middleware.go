@@ -14,17 +14,15 @@ type Request struct {
 	Kind RequestKind
 	// Method is the name of the method, alarm or task, or of the hook, such as "OnJoin".
 	Method string
-	// Payload is the handler's argument. Middleware may replace it. It is nil for a byte stream.
+	// Payload is the handler's argument. Middleware may replace it.
 	Payload []byte
 	// Fence names the session, the caller and its identity.
 	Fence Fence
 	// Tx is the handler's transaction: the middleware's changes commit or are
-	// dropped together with the handler's. It is nil for a query, a byte stream
-	// and an attempt of a task.
+	// dropped together with the handler's. It is nil for a query and an attempt of a task.
 	Tx *Tx
 
 	view   *View
-	stream *ServerStream
 	task   *TaskCtx
 	method *method // nil unless a method runs
 	member Member
@@ -40,10 +38,8 @@ func (r Request) Context() context.Context {
 		return r.Tx.Context()
 	case r.view != nil:
 		return r.view.Context()
-	case r.task != nil:
-		return r.task
 	}
-	return r.stream.Context()
+	return r.task
 }
 
 // RequestKind is the source of a [Request].
@@ -54,8 +50,7 @@ const (
 	KindCall     RequestKind = "call"      // a client's Session.Call
 	KindNodeCall RequestKind = "node_call" // Node.Call
 	KindAlarm    RequestKind = "alarm"
-	KindQuery    RequestKind = "query"  // a client's Session.Query
-	KindStream   RequestKind = "stream" // a client's Session.OpenStream
+	KindQuery    RequestKind = "query" // a client's Session.Query
 
 	KindMessage       RequestKind = "message" // another session's Tx.Send
 	KindTask          RequestKind = "task"    // an attempt of a task
@@ -119,8 +114,6 @@ func (m *Mux) dispatch(r Request) ([]byte, error) {
 	switch {
 	case r.method == nil:
 		return nil, errors.New("middleware must pass on the request that it got")
-	case r.stream != nil:
-		return nil, r.method.stream(r.stream)
 	case r.view != nil:
 		return r.method.read(r.view, r.Payload)
 	case r.method.read != nil:
@@ -175,13 +168,6 @@ func (a application) Query(v *handler.View, name string, payload []byte) ([]byte
 	return a.invoke(
 		Request{Kind: KindQuery, Method: name, Payload: payload, Fence: Fence(v.Fence()), view: &View{v}, method: a.methods[name]},
 	)
-}
-
-func (a application) ServeStream(st handler.Stream, name string) error {
-	_, err := a.invoke(
-		Request{Kind: KindStream, Method: name, Fence: Fence(st.Fence()), stream: &ServerStream{st}, method: a.methods[name]},
-	)
-	return err
 }
 
 func (a application) Freeze(session string, fence handler.Fence) ([]byte, error) {

@@ -3,7 +3,6 @@ package server_test
 import (
 	"errors"
 	"fmt"
-	"io"
 	"testing"
 	"time"
 
@@ -40,7 +39,6 @@ func TestMiddleware(t *testing.T) {
 		})
 		mux.Handle("remind", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, tx.SetAlarm("bell", time.Now(), nil) })
 		mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
-		mux.HandleStream("empty", func(*server.ServerStream) error { return nil })
 		return mux
 	}})
 
@@ -73,9 +71,4 @@ func TestMiddleware(t *testing.T) {
 		t.Errorf("after a refused call the counter is %q, error %v", n.Value, err)
 	}
 	expect("query kv.get of s")
-	st, err := s.OpenStream(ctx, "empty", nil)
-	rig.Must(t, err)
-	_, err = io.ReadAll(st)
-	rig.Must(t, err)
-	expect("stream empty of s")
 }

@@ -33,9 +33,8 @@ type Mux struct {
 // method is a registered method. One of its handlers is set.
 type method struct {
 	handler.Method
-	write  Handler
-	read   ReadHandler
-	stream StreamHandler
+	write Handler
+	read  ReadHandler
 }
 
 // Handler runs one call. Its writes through tx commit together with the reply,
@@ -54,15 +53,6 @@ type Handler func(tx *Tx, payload []byte) ([]byte, error)
 // other handlers of the session. It must not keep v, or modify its reply after
 // returning.
 type ReadHandler func(v *View, payload []byte) ([]byte, error)
-
-// StreamHandler serves one byte stream, concurrently with the session's calls
-// and other streams. After it returns, the client reads the remaining bytes and
-// then io.EOF or the handler's error. A handler must not keep st.
-//
-// A handler must return soon when the Context of st ends. If the cause is STREAM_MOVED,
-// the session is about to move. A resumable handler that returns that error, as Read and
-// Write do, is started again at the new owner, or here if the move fails.
-type StreamHandler func(st *ServerStream) error
 
 // NewMux returns an empty Mux.
 func NewMux() *Mux {
@@ -106,24 +96,6 @@ func (m *Mux) HandleRead(name string, h ReadHandler) {
 func (m *Mux) handleQuickRead(name string, h ReadHandler) {
 	m.register(name, &method{Method: handler.Method{Kind: handler.MethodRead, Quick: true}, read: h})
 }
-
-// HandleStream registers a method that clients open byte streams to.
-func (m *Mux) HandleStream(name string, h StreamHandler, options ...StreamOption) {
-	entry := &method{Method: handler.Method{Kind: handler.MethodStream}, stream: h}
-	for _, o := range options {
-		entry.Resumable = entry.Resumable || o.resumable
-	}
-	m.register(name, entry)
-}
-
-// StreamOption changes how [Mux.HandleStream] serves a method: see [Resumable].
-type StreamOption struct{ resumable bool }
-
-// Resumable lets the streams of a method continue after planned moves. The
-// handler must acknowledge the bytes that it has processed with
-// [ServerStream.Ack]; the next handler starts reading at that offset. Without
-// this option a move ends the stream with STREAM_MOVED.
-func Resumable() StreamOption { return StreamOption{resumable: true} }
 
 // OnFreeze registers the hook that returns the application's in-memory state of
 // a session, so that a planned move can transfer it to the next owner. No

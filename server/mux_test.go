@@ -15,7 +15,7 @@ func TestHandlerTypesAreDefinedHere(t *testing.T) {
 	t.Parallel()
 	for _, typ := range []reflect.Type{
 		reflect.TypeFor[Mux](), reflect.TypeFor[Tx](), reflect.TypeFor[View](),
-		reflect.TypeFor[Fence](), reflect.TypeFor[ServerStream](), reflect.TypeFor[Handler](),
+		reflect.TypeFor[Fence](), reflect.TypeFor[Handler](),
 	} {
 		if !strings.HasSuffix(typ.PkgPath(), "/server") {
 			t.Errorf("%v is defined in %s", typ, typ.PkgPath())
@@ -31,16 +31,12 @@ func TestAppErrorAtTheClient(t *testing.T) {
 	refuse := func() error { return fmt.Errorf("%w: you have %d", funds, 3) }
 	mux.Handle("pay", func(*Tx, []byte) ([]byte, error) { return nil, refuse() })
 	mux.HandleRead("look", func(*View, []byte) ([]byte, error) { return nil, refuse() })
-	mux.HandleStream("stream", func(*ServerStream) error { return refuse() })
 	_, c := openSole(t, mux)
 	s, err := c.Open(t.Context(), baton.OpenOptions{})
 	check(t, err)
 	_, call := s.Call(t.Context(), "pay", nil)
 	_, query := s.Query(t.Context(), "look", nil)
-	st, err := s.OpenStream(t.Context(), "stream", nil)
-	check(t, err)
-	_, stream := st.Read(make([]byte, 1))
-	for _, err := range []error{call, query, stream} {
+	for _, err := range []error{call, query} {
 		if !errors.Is(err, funds) || baton.AppCode(err) != "insufficient_funds" || !strings.Contains(err.Error(), "you have 3") {
 			t.Errorf("%v", err)
 		}

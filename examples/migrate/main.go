@@ -1,7 +1,6 @@
 // Command migrate runs three nodes in one process, opens a session and moves it
 // from node to node while a client calls it continuously. The application's
-// in-memory state moves too: here, how many calls each owner has served. A byte
-// stream also continues from owner to owner (stream.go).
+// in-memory state moves too: here, how many calls each owner has served.
 //
 //	migrate [MOVES]
 package main
@@ -81,16 +80,11 @@ func run(dir string, moves int) error {
 		)
 	})
 
-	stop, ended := make(chan struct{}), make(chan error, 2)
-	var calls, bytes int
+	stop, ended := make(chan struct{}), make(chan error, 1)
+	var calls int
 	go func() {
 		var err error
 		calls, err = callUntilStopped(ctx, s, stop)
-		ended <- err
-	}()
-	go func() {
-		var err error
-		bytes, err = uploadUntilStopped(ctx, s, stop)
 		ended <- err
 	}()
 	for range moves {
@@ -100,11 +94,10 @@ func run(dir string, moves int) error {
 		}
 	}
 	close(stop)
-	if err := errors.Join(<-ended, <-ended); err != nil {
+	if err := <-ended; err != nil {
 		return err
 	}
 	fmt.Printf("%d moves, %d calls, each applied once and counted by one owner after the other\n", moves, calls)
-	fmt.Printf("%d bytes in one stream, read by one owner after the other\n", bytes)
 	return s.Close(ctx)
 }
 
@@ -139,7 +132,6 @@ func newMux() *server.Mux {
 	var mu sync.Mutex
 	served := map[string]tally{}
 	mux := server.KV()
-	mux.HandleStream("digest", serveDigestStream, server.Resumable())
 	mux.Handle("step", func(tx *server.Tx, _ []byte) ([]byte, error) {
 		n, err := tx.Incr("steps", 1)
 		if err != nil {

@@ -196,7 +196,7 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 		}
 		m.pushes.first = a.GetPushNext()
 	}
-	m.epoch, m.owner, m.token = a.GetEpoch(), a.GetNode(), string(a.GetStreamToken())
+	m.epoch, m.owner = a.GetEpoch(), a.GetNode()
 	m.pass, m.permission, m.renewal.until = a.GetPass(), a.GetPermission(), 0
 	if m.identityTag == "" {
 		m.identityTag = a.GetIdentityTag()

@@ -37,7 +37,6 @@ type sessionMachine struct {
 	// From the latest Attached.
 	epoch uint64 // or from a later response
 	owner *wire.NodeInfo
-	token string // byte streams present it
 	pass  []byte
 	// identityTag is from the first Attached. Nodes refuse later credentials that name another identity.
 	identityTag string

@@ -30,10 +30,8 @@ const onPushGrace = 100 * time.Millisecond
 // released, so that frames are sent in the machine's order. Nothing under mu
 // blocks: frames are queued, and each stream is dialled on its own goroutine.
 //
-// Client.Close waits for these goroutines: one for each stream, which dials and
-// then reads it, and two for each byte stream, see bytestream.go. It does not
-// wait for the goroutine that runs the application's callbacks, since a
-// callback may call Close.
+// Client.Close waits for the goroutine of each stream, which dials and then reads it. It does not wait for the goroutine
+// that runs the application's callbacks, since a callback may call Close.
 type runner struct {
 	self   *Session
 	client *Client
@@ -57,7 +55,6 @@ type runner struct {
 	onMove  func(Move)
 	onGap   func(Gap)
 	signals signalReceiver
-	bytes   byteStreams
 }
 
 // clientStream is the client's end of one session stream. Its fields other than
@@ -98,7 +95,7 @@ func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, 
 	s.self, s.client, s.cfg = s, c, &c.cfg
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.ready, s.done = make(chan struct{}), make(chan struct{})
-	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
+	s.streams = map[int]*clientStream{}
 	s.machine = newSessionMachine(machineConfig{
 		session:         id,
 		secret:          secret,
@@ -242,7 +239,6 @@ func (r *runner) doLocked(event func(now time.Duration)) {
 		r.runAction(&actions[i])
 		actions[i] = action{} // keep no payloads
 	}
-	r.bytes.update(r.machine.byteStreamSite())
 	r.armTimer()
 }
 
@@ -447,7 +443,6 @@ func (r *runner) finish() {
 	for id := range r.streams {
 		r.dropStream(id, false)
 	}
-	r.bytes.end(r.machine.ended)
 	r.cancel()
 	close(r.done)
 	c := r.client

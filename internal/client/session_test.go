@@ -118,12 +118,6 @@ func TestWritesThatASessionsEndCutsOff(t *testing.T) {
 	}
 }
 
-// TestListenersOpenNoStreams, and get the reason at once.
-func TestListenersOpenNoStreams(t *testing.T) {
-	_, err := (&Session{listens: true}).OpenStream(context.Background(), "m", nil)
-	wantCode(t, err, wire.Code_NOT_READ_ONLY)
-}
-
 // TestDetachAcknowledgesPushes: the next client does not get them again.
 func TestDetachAcknowledgesPushes(t *testing.T) {
 	s := attached(t)

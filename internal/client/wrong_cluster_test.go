@@ -41,6 +41,11 @@ func outage(t *testing.T, s *script, answer func(addr string) error) (out string
 	return out
 }
 
+// byeError is an answer that a node gives in a Bye frame.
+type byeError struct{ why *wire.Error }
+
+func (e byeError) Error() string { return e.why.Error() }
+
 var (
 	errStranger  = byeError{why: wire.Errorf(wire.Code_WRONG_CLUSTER, "another cluster")}
 	errSuccessor = byeError{why: wire.Errorf(wire.Code_WRONG_CLUSTER, "a cluster that was restored")}

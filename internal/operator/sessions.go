@@ -10,7 +10,6 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/streams"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -160,7 +159,7 @@ func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin
 	i.Contents = listContents(row, now, o.cfg.Roster.WorkerName)
 	for _, a := range row.GetAttachments() {
 		i.Clients = append(i.Clients, hex.EncodeToString(a.GetClient()))
-		i.ClientIdentities = append(i.ClientIdentities, streams.IdentityOf(row, string(a.GetClient())))
+		i.ClientIdentities = append(i.ClientIdentities, identityOf(row, string(a.GetClient())))
 	}
 	return i, nil
 }
@@ -203,4 +202,15 @@ func (o *Operator) addMigrationMetadata(e *admin.Explanation) {
 			}
 		}
 	})
+}
+
+// identityOf returns the authenticated identity that the session's row records for a client instance, or "" if the row
+// lacks that client.
+func identityOf(row *wire.SessionRow, client string) string {
+	for _, c := range row.GetClients() {
+		if string(c.GetClient()) == client {
+			return c.GetIdentity()
+		}
+	}
+	return ""
 }

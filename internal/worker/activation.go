@@ -56,10 +56,6 @@ type activation struct {
 	// the session in this epoch.
 	first, last uint64
 
-	// streamsSince is the earliest epoch whose byte streams can still exist here: each change of owner since then was a
-	// move that carried all byte streams along. It is at most the current epoch.
-	streamsSince uint64
-
 	guard *crashGuard // nil unless the two previous owners crashed
 	since uint64      // the log time at which the session became active in this epoch
 }

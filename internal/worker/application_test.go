@@ -13,7 +13,6 @@ type testApp struct {
 	methods     map[string]handler.Method
 	writes      map[string]func(*handler.Tx, []byte) ([]byte, error)
 	reads       map[string]func(*handler.View, []byte) ([]byte, error)
-	streams     map[string]func(handler.Stream) error
 	onAlarm     func(*handler.Tx, string, []byte) error
 	onFreeze    func(string, handler.Fence) ([]byte, error)
 	onResume    func(string, uint64, []byte, bool)
@@ -26,7 +25,7 @@ type testApp struct {
 func newTestApp() *testApp {
 	return &testApp{
 		methods: map[string]handler.Method{}, writes: map[string]func(*handler.Tx, []byte) ([]byte, error){},
-		reads: map[string]func(*handler.View, []byte) ([]byte, error){}, streams: map[string]func(handler.Stream) error{},
+		reads: map[string]func(*handler.View, []byte) ([]byte, error){},
 	}
 }
 
@@ -40,14 +39,6 @@ func (a *testApp) HandleRead(name string, h func(*handler.View, []byte) ([]byte,
 
 func (a *testApp) HandleQuickRead(name string, h func(*handler.View, []byte) ([]byte, error)) {
 	a.methods[name], a.reads[name] = handler.Method{Kind: handler.MethodRead, Quick: true}, h
-}
-
-func (a *testApp) HandleStream(name string, h func(handler.Stream) error) {
-	a.methods[name], a.streams[name] = handler.Method{Kind: handler.MethodStream}, h
-}
-
-func (a *testApp) HandleResumable(name string, h func(handler.Stream) error) {
-	a.methods[name], a.streams[name] = handler.Method{Kind: handler.MethodStream, Resumable: true}, h
 }
 
 func (a *testApp) OnAlarm(h func(*handler.Tx, string, []byte) error)      { a.onAlarm = h }
@@ -78,7 +69,6 @@ func (a *testApp) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 func (a *testApp) Query(v *handler.View, name string, p []byte) ([]byte, error) {
 	return a.reads[name](v, p)
 }
-func (a *testApp) ServeStream(st handler.Stream, name string) error  { return a.streams[name](st) }
 func (a *testApp) Freeze(id string, f handler.Fence) ([]byte, error) { return a.onFreeze(id, f) }
 func (a *testApp) Resume(id string, e uint64, live []byte, ok bool)  { a.onResume(id, e, live, ok) }
 func (a *testApp) End(id string, why handler.EndReason)              { a.onEnd(id, why) }

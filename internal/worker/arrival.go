@@ -252,7 +252,7 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 	})
 }
 
-// installCarriedState hands the live state and the byte streams from a move's snapshot to the application, if the pivot
+// installCarriedState hands the live state from a move's snapshot to the application, if the pivot
 // has succeeded. The boolean says whether the log's record of the pivot has the digest of this very snapshot. If not,
 // the snapshot is ignored, and the live state counts as lost (H4). s.mu is not held.
 func (s *session) installCarriedState(r *wire.Result, state *wire.ConnectionState, committed bool) (with carried) {
@@ -260,10 +260,6 @@ func (s *session) installCarriedState(r *wire.Result, state *wire.ConnectionStat
 		return with
 	}
 	with.gap = s.beginEpoch(r, live.State{Data: state.GetLive(), Present: state.GetHasLive() && committed})
-	if committed {
-		s.w.streams.InstallMovedStreams(r, state.GetStreams())
-		with.streamsSince = state.GetStreamsSince()
-	}
 	return with
 }
 

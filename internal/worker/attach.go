@@ -383,7 +383,6 @@ func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bo
 	old := s.queues[att.name]
 	if old != nil {
 		old.att.link.Bye(wire.Code_RETRY, "the client attached again")
-		s.w.streams.DisconnectLinks(s.id, string(att.client), wire.Code_RETRY, "the client attached again")
 	}
 	s.addClient(att)
 	if res != nil {
@@ -414,19 +413,22 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	if sign := s.w.cfg.SignPass; sign != nil {
 		pass = sign(s.id, att.client, att.grant)
 	}
-	if !att.listens { // a listener has no byte streams
-		att.streamToken = s.w.newStreamToken()
+	if !att.listens {
 		s.joinRoom(att)
 	}
-	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{
+	attached := &wire.Attached{
 		Session: s.id, Epoch: s.act.epoch, Number: att.number, Node: s.w.cfg.Self(),
 		Last: win.last, PushNext: s.act.outbox.next, PushFirst: pastPushes{s}.firstSeqFor(att), TtlUs: s.act.ttlUS, Pivoted: pivoted,
 		FrameLimit: wire.FrameBytesMax, ClusterId: s.w.cfg.ClusterID(), Gap: gap,
-		StreamToken: att.streamToken, Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission, Tab: att.tab,
+		Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission, Tab: att.tab,
 		StandBySoon: s.w.successors.mayStandBySoon(att),
 		IdentityTag: wire.IdentityTag(att.grant.GetIdentity()),
 		Recovery:    s.act.life.Recovery, LastPush: wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
-	}}})
+	}
+	if !att.listens && !att.guest {
+		addRetiredStreamToken(attached)
+	}
+	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: attached}})
 }
 
 // detachClient cleans up after a client's stream has ended, and queues a Detach. If the stream probably ended because
@@ -455,10 +457,9 @@ func (w *Worker) detachClient(att *attachment, id string) {
 }
 
 // expelClient ends a client's stream with an error, and queues its Detach. If the error is not retryable, the client's
-// byte streams and presence end too. s.mu is held.
+// presence ends too. s.mu is held.
 func (s *session) expelClient(att *attachment, why *wire.Error) {
 	if !why.Code.Retryable() {
-		s.w.streams.EndClientStreams(s.id, att.name, why)
 		if q := s.queues[att.name]; q != nil && q.att == att {
 			q.leaving = true
 		}
@@ -468,16 +469,10 @@ func (s *session) expelClient(att *attachment, why *wire.Error) {
 	s.enqueueOp(detachOp(att, false))
 }
 
-// disconnectClient ends a client's stream, and interrupts its byte streams until it
-// attaches again. It acts at once, whereas a Detach waits for the handler that is
-// running. s.mu is held.
+// disconnectClient ends a client's stream at once, whereas a Detach waits for the handler that is running. s.mu is held.
 func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
-	att.streamToken = nil
 	s.leaveRoom(att, att.reconnectGrace())
-	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens {
-		s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, why.Message)
-	}
 }
 
 // detachOp returns the operation with which the actor ends an attachment. From its start no new request of the client
@@ -496,11 +491,6 @@ func detachOp(att *attachment, requested bool) op {
 		build: func(s *session) []*wire.Command {
 			if q := s.queues[att.name]; q != nil && q.att == att {
 				s.removeClient(att.name)
-				if requested {
-					s.w.streams.EndClientStreams(s.id, att.name, wire.Errorf(wire.Code_NOT_ATTACHED, "the client has left the session"))
-				} else {
-					s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, "the client's connection was lost")
-				}
 			}
 			replaced := s.queues[att.name] != nil // two streams may have had the same inherited number
 			if s.act == nil || att.number == 0 || s.act.epoch != att.epoch || s.act.numbers[att.name] != att.number || replaced {

@@ -118,7 +118,6 @@ func (q *queue) finish(b *batch, r *request, res *wire.Result, err error) {
 	s, code := b.s, wire.CodeOf(err)
 	q.remove(r)
 	s.recordTurn(q)
-	s.reportStreamCommit(r, res, err)
 	switch {
 	case s.queues[q.att.name] != q: // the client was disconnected, and sends the request again
 	case err == nil:

@@ -55,8 +55,6 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 	defer w.app.RecoverPanic(r.method, &err)
 	switch {
 	case r.origin >= handler.FromAlarm, r.origin == handler.FromNode && r.method == wire.RoomCallMethod:
-	case r.origin == handler.FromClient && r.method == wire.StreamCommitMethod:
-		return w.streams.RunCommit(tx, payload)
 	case r.origin == handler.FromNode && r.method == wire.PushMethod:
 		return nil, tx.Push(payload)
 	case r.origin == handler.FromNode && r.method == wire.TaskReportMethod:

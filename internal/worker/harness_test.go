@@ -346,11 +346,6 @@ func (w *world) close() {
 	}
 	w.log.Flush()
 	w.checkIntervals()
-	for name, wk := range w.workers {
-		if n, of := wk.streams.Running(), len(wk.streams.SessionIDs()); n != 0 || of != 0 {
-			w.t.Errorf("%s is closed, with %d handlers of streams and streams of %d sessions", name, n, of)
-		}
-	}
 }
 
 // checkIntervals fails if intervals of different epochs overlap (P1).
@@ -701,4 +696,20 @@ func (c *client) mustAnswer() {
 func (c *client) ackedWrite() {
 	c.ackedSend()
 	c.mustAnswer()
+}
+
+// hangsUp waits until the worker has noticed.
+func (c *client) hangsUp(worker string) {
+	c.t.Helper()
+	c.hangUp()
+	rig.ShortTimeout.Eventually(c.t, "the client is detached", func() bool {
+		s := c.w.workers[worker].findSession(c.session)
+		if s == nil {
+			return true
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.queues[string(c.instance)] == nil
+	})
+	c.w.idle(worker, c.session)
 }

@@ -43,7 +43,7 @@ func (r *request) ownMeterName() (meter.Kind, string) {
 // Metrics need this, because callers could otherwise create any number of labels.
 func isKnownMethod(r *request) bool {
 	switch r.method {
-	case wire.StreamCommitMethod, wire.PushMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
+	case wire.PushMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
 		return true
 	}
 	return r.origin >= handler.FromAlarm || r.hasHandler()

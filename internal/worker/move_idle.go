@@ -6,8 +6,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A session is idle if this worker has nothing of it in memory: no activation, no queued work, no
-// byte stream and no live state. Its row is then all that the next owner needs, so one command can
+// A session is idle if this worker has nothing of it in memory: no activation, no queued work and
+// no live state. Its row is then all that the next owner needs, so one command can
 // move many such sessions, or put them to sleep (H9).
 
 // MoveIdle moves the idle sessions among those requested to other workers, with one command. A session is idle if this
@@ -63,11 +63,10 @@ func (src *Source) reserveIfIdle(m *wire.PlannedMove) (s *session, idle bool) {
 	return s, s != nil && !src.hasStateToCarry(m) // in this order, because the session may have been served just now
 }
 
-// hasStateToCarry reports whether a session has byte streams or live state on this node, which only a full move can
-// carry. Both can exist without an activation.
+// hasStateToCarry reports whether a session has live state on this node, which only a full move can carry. Live state
+// can exist without an activation.
 func (src *Source) hasStateToCarry(m *wire.PlannedMove) bool {
-	w := src.w
-	return w.streams.HasSession(m.GetSession()) || w.live.MustMove(m.GetSession(), m.GetEpoch())
+	return src.w.live.MustMove(m.GetSession(), m.GetEpoch())
 }
 
 // reserveSession adds a session to the worker's table with its actor blocked, as if a command were in flight. All work

@@ -51,13 +51,8 @@ func (r *relays) workerIDs() []string {
 	return slices.Collect(maps.Keys(r.to))
 }
 
+// relayAttach forwards a stream, starting with its AttachReq, until either side ends it or the other worker is fenced.
 func (r *relays) relayAttach(link Link, f *wire.AttachReq, to *wire.NodeInfo) {
-	r.relayStream(link, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: f}}, to)
-}
-
-// relayStream forwards a stream, starting with the frame first, until either side
-// ends it or the other worker is fenced.
-func (r *relays) relayStream(link Link, first *wire.ClientFrame, to *wire.NodeInfo) {
 	if to == nil {
 		link.Bye(wire.Code_RETRY, "the node to relay to is not known here")
 		return
@@ -72,6 +67,7 @@ func (r *relays) relayStream(link Link, first *wire.ClientFrame, to *wire.NodeIn
 		link.Bye(wire.Code_RETRY, ownerLost)
 		return
 	}
+	first := &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: f}}
 	if err := r.w.cfg.Peers.Relay(link, first, to); err != nil {
 		link.Bye(wire.Code_RETRY, "the owner cannot be reached from here: retry")
 	}

@@ -117,7 +117,7 @@ func (s *session) enqueueLeave(q *queue, o op) {
 // the handler has not returned, the client's queries need not wait for it: none
 // of its writes will be committed. s.mu is held.
 func (s *session) abandonRequest(q *queue, r *request) {
-	if r.running && r.method != wire.StreamCommitMethod && r.caller.abandon(errGaveUp) {
+	if r.running && r.caller.abandon(errGaveUp) {
 		r.abandoned = true
 		s.startReadyQueries(q)
 	}
@@ -142,7 +142,7 @@ func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 		internal:    q.att.permission == wire.Permission_PERMISSION_INTERNAL,
 		tab:         q.att.authenticatedTab(),
 	}
-	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax && r.method != wire.StreamCommitMethod {
+	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
 		r.caller.expires = s.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
 	}
 	if r.seq == 0 || r.prev >= r.seq || r.ack > r.seq {

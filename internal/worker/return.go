@@ -24,7 +24,6 @@ func (s *session) keepAttachment(att *attachment) bool {
 		return false
 	}
 	att.awaited = true
-	s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, "the client's connection was lost")
 	s.w.absentees.expectClient(s.id, att)
 	return true
 }

@@ -173,8 +173,6 @@ type attachment struct {
 	permission wire.Permission
 	expiry     env.Timer // ends the stream when the client's credentials expire; nil if they never do
 	hasExpired bool      // the client's credentials have expired
-	// streamToken is a random secret that the client presents to open a byte stream under this attachment.
-	streamToken []byte
 	// successor and spread are the hints for a crash of this node that the client got last: the node to reconnect to,
 	// and the period over which clients spread their reconnects.
 	successor endpoint
@@ -577,31 +575,29 @@ func (s *session) rebuildActivation(res *wire.Result) {
 }
 
 func (s *session) replaceActivation(res *wire.Result) {
-	first, since := res.GetPosition(), res.GetRow().GetEpoch()
+	first := res.GetPosition()
 	act := newActivation(res.GetRow(), res.GetPosition())
 	act.guard, act.since = s.guardFor(res.GetRow()), s.w.cfg.LogTime()
 	if s.act != nil && s.act.epoch == act.epoch {
-		first, since, act.since = s.act.first, s.act.streamsSince, s.act.since
+		first, act.since = s.act.first, s.act.since
 		act.presence.missing = s.act.presence.missing
 	} else {
 		s.dismissListeners()
 		s.closeRoom(wire.Code_MOVED)
 		s.recordServedInterval()
-		s.w.streams.EndEarlierEpochs(s.id, act.epoch)
 	}
 	act.records.base = baseIndex(res)
 	act.recentItems.base = baseIndex(res)
-	act.first, act.streamsSince = first, since
+	act.first = first
 	s.act, s.stale = act, false
 	s.settleRoom()
 }
 
-// disconnectDisplacedClient ends the streams of a client that another client has replaced.
+// disconnectDisplacedClient ends the stream of a client that another client has replaced.
 func (s *session) disconnectDisplacedClient(client string, q *queue) {
 	q.att.link.Bye(wire.Code_DISPLACED, "another client attached to the session")
 	s.w.cfg.Logger.Info("a client lost its session to another one", "session", s.id)
 	s.removeClient(client)
-	s.w.streams.EndClientStreams(s.id, client, wire.Errorf(wire.Code_DISPLACED, "another client attached to the session"))
 }
 
 // sendHeldReplies sends the replies that were held back while the activation was being rebuilt, and then all unsent
@@ -634,7 +630,6 @@ func (s *session) deactivateAfterRefusal(code wire.Code) {
 func (s *session) deactivate(code wire.Code, message string) {
 	s.closeRoom(code)
 	s.disconnectAllClients(code, message)
-	s.w.streams.HandleDeactivation(s.id, code, message)
 	s.recordServedInterval()
 	s.act, s.stale, s.held = nil, false, nil
 	s.wakeup.stop()
@@ -669,6 +664,5 @@ func (s *session) disconnectAllClients(code wire.Code, message string) {
 		}
 		q.att.link.Bye(code, message)
 	}
-	s.w.streams.DisconnectLinks(s.id, "", code, message)
 	s.held = nil
 }

@@ -113,14 +113,13 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 		return src.runBatch(ctx, req)
 	}
 	// Stop everything that can change the session: first what runs beside the actor, then the actor.
-	resumeRoom, err := src.stopRoomAndStreams(ctx, m)
+	resumeRoom, err := src.w.rooms.Handlers.Suspend(ctx, m.GetSession())
 	if err != nil {
 		return nil, err
 	}
 	defer resumeRoom()
 	s, f, err := src.freezeSession(req)
 	if err != nil {
-		src.w.streams.RestartHandlers(m)
 		return nil, err
 	}
 	began := src.w.cfg.Clock.Now()
@@ -142,20 +141,6 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 		err = wire.Errorf(out.GetCode(), "the target could not take the session")
 	}
 	return nil, err
-}
-
-// stopRoomAndStreams prepares a session for its freeze by stopping the handlers that run outside its actor: an app's
-// ticks and signal handlers, and the handlers of byte streams. The returned function lets the app continue. After an
-// error, all of them keep running.
-func (src *Source) stopRoomAndStreams(ctx context.Context, m *wire.Migration) (resumeRoom func(), err error) {
-	if resumeRoom, err = src.w.rooms.Handlers.Suspend(ctx, m.GetSession()); err != nil {
-		return nil, err
-	}
-	if err := src.w.streams.StopHandlers(m); err != nil {
-		resumeRoom()
-		return nil, err
-	}
-	return resumeRoom, nil
 }
 
 func (src *Source) quiesceAndTransfer(s *session, f *freeze, req *wire.SendSessionReq, settled func()) (*wire.TransferResp, error) {
@@ -291,7 +276,7 @@ func (src *Source) awaitQuiescence(s *session, f *freeze) error {
 	}
 }
 
-// transferSession takes a snapshot of a frozen session's live state and byte streams, encrypts it and sends it to the
+// transferSession takes a snapshot of a frozen session's live state, encrypts it and sends it to the
 // target. It returns the outcome of the target's pivot. If the pivot is refused because the session has changed since
 // the snapshot, it tries again, up to capturesMax times in all.
 func (src *Source) transferSession(s *session, f *freeze, req *wire.SendSessionReq) (*wire.TransferResp, error) {
@@ -302,7 +287,6 @@ func (src *Source) transferSession(s *session, f *freeze, req *wire.SendSessionR
 			return nil, err
 		}
 		state.Live, state.HasLive = f.live.Data, f.live.Present
-		src.w.streams.CaptureStates(m, state)
 		sealed, _, err := migrate.Seal(src.w.cfg.Seals.Newest(), migrate.BindingOf(src.w.cfg.ClusterID(), m), state, src.w.cfg.Rand)
 		if err != nil {
 			return nil, err
@@ -324,9 +308,6 @@ func (src *Source) captureConnectionState(s *session, f *freeze, m *wire.Migrati
 	}
 	s.mu.Lock()
 	known := s.act != nil && !s.stale && !anew
-	if s.act != nil && s.act.epoch == m.GetSourceEpoch() {
-		cs.StreamsSince = s.act.streamsSince
-	}
 	if known {
 		cs.Change = s.act.change
 		for client, q := range s.members() {
@@ -398,7 +379,6 @@ func (src *Source) resumeOrDrop(s *session, f *freeze, m *wire.Migration, abort 
 			return res[0].GetMigration()
 		}
 		src.w.live.Unfreeze(m, f.live)
-		src.w.streams.RestartHandlers(m)
 		if s.unfreeze(m, f, claim) {
 			// Events about the session were ignored during the freeze, so check now whether
 			// its epoch has ended.
@@ -421,7 +401,6 @@ func (s *session) finishMove() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.freeze = nil
-	s.w.streams.DropMovedStreams(s.id)
 	s.deactivate(wire.Code_MOVED, "the session has moved")
 	s.resumeWork()
 }

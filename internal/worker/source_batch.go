@@ -24,10 +24,10 @@ const (
 )
 
 // isBatchable reports whether a session could now move together with others in one migration: it is active, has few
-// clients and no byte stream, and runs no handler.
+// clients, and runs no handler.
 func (src *Source) isBatchable(m *wire.PlannedMove) bool {
 	s := src.w.findSession(m.GetSession())
-	if s == nil || src.w.streams.HasSession(s.id) {
+	if s == nil {
 		return false
 	}
 	s.mu.Lock()
@@ -68,7 +68,7 @@ type outgoingBatch struct {
 // leavingSession is the source's state of one session in a migration that moves many sessions together.
 type leavingSession struct {
 	m          *wire.Migration // the batch's migration, narrowed to this session by migrate.PartOf
-	resumeRoom func()          // lets the app's ticks continue; set once they and the byte streams have stopped
+	resumeRoom func()          // lets the app's ticks continue; set once they have stopped
 	s          *session
 	f          *freeze // nil until the session is frozen
 	// hooked is closed when the application's Freeze hook has returned, and f.live and hookErr hold its results. It is
@@ -85,7 +85,7 @@ func (src *Source) runBatch(ctx context.Context, req *wire.SendSessionReq) (*wir
 	if err := src.checkIsSource(b.m); err != nil {
 		return nil, err
 	}
-	b.stopRoomsAndStreams(ctx, req.GetBatch())
+	b.stopRooms(ctx, req.GetBatch())
 	clock := src.w.cfg.Clock
 	began := clock.Now()
 	b.freezeSessions(req.GetWarm())
@@ -114,9 +114,9 @@ func (src *Source) runBatch(ctx context.Context, req *wire.SendSessionReq) (*wir
 	return nil, err
 }
 
-// stopRoomsAndStreams stops the ticks, signal handlers and byte streams of the planned sessions, concurrently. The
+// stopRooms stops the ticks and signal handlers of the planned sessions, concurrently. The
 // sessions that can move together, and for which this succeeds within batchSuspendGrace, become the batch.
-func (b *outgoingBatch) stopRoomsAndStreams(ctx context.Context, planned []*wire.PlannedMove) {
+func (b *outgoingBatch) stopRooms(ctx context.Context, planned []*wire.PlannedMove) {
 	w := b.src.w
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -131,7 +131,7 @@ func (b *outgoingBatch) stopRoomsAndStreams(ctx context.Context, planned []*wire
 		stopped.Add(1)
 		w.spawn(func() {
 			defer stopped.Done()
-			l.resumeRoom, _ = b.src.stopRoomAndStreams(ctx, l.m)
+			l.resumeRoom, _ = w.rooms.Handlers.Suspend(ctx, l.m.GetSession())
 		})
 	}
 	stopped.Wait()
@@ -152,14 +152,13 @@ func (b *outgoingBatch) keepIf(stays func(*leavingSession) bool) {
 }
 
 // serveAgain resumes a session that has dropped out of a move of many sessions: it ends the freeze, and restarts the
-// session's byte streams and ticks. The caller must know that the batch's pivot cannot move the session any more.
+// session's ticks. The caller must know that the batch's pivot cannot move the session any more.
 func (l *leavingSession) serveAgain(src *Source) {
 	defer l.resumeRoom()
 	if l.hooked != nil {
 		<-l.hooked
 	}
 	if l.f == nil {
-		src.w.streams.RestartHandlers(l.m)
 		return
 	}
 	src.resumeOrDrop(l.s, l.f, l.m)
@@ -260,23 +259,22 @@ func (b *outgoingBatch) captureStates() *wire.ConnectionState {
 }
 
 // captureState returns a frozen session's part of the batch's snapshot. It returns nil if the session must move alone:
-// its activation is missing or out of date, its Freeze hook has failed, or it has byte streams or too much live state.
+// its activation is missing or out of date, its Freeze hook has failed, or it has too much live state.
 func (l *leavingSession) captureState() *wire.BatchedState {
 	s, epoch := l.s, l.m.GetSourceEpoch()
 	var own wire.ConnectionState
 	s.mu.Lock()
 	known := s.act != nil && s.act.epoch == epoch && !s.stale
 	if known {
-		own.Change, own.StreamsSince = s.act.change, s.act.streamsSince
+		own.Change = s.act.change
 	}
 	s.mu.Unlock()
-	s.w.streams.CaptureStates(l.m, &own)
-	if !known || l.hookErr != nil || len(l.f.live.Data) > migrate.BatchedLiveBytesMax || len(own.Streams) > 0 {
+	if !known || l.hookErr != nil || len(l.f.live.Data) > migrate.BatchedLiveBytesMax {
 		return nil
 	}
 	return &wire.BatchedState{
 		Pivot: &wire.BatchedPivot{Session: s.id, Epoch: epoch, Change: own.Change, Warm: l.f.warm},
-		Live:  l.f.live.Data, HasLive: l.f.live.Present, StreamsSince: own.StreamsSince,
+		Live:  l.f.live.Data, HasLive: l.f.live.Present,
 	}
 }
 

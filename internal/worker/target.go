@@ -352,10 +352,9 @@ func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 	}
 }
 
-// carried describes what has arrived with a move besides the replicated state: live state and byte streams.
+// carried describes what has arrived with a move besides the replicated state.
 type carried struct {
-	gap          bool   // the session's live state was lost in the move
-	streamsSince uint64 // the earliest epoch whose byte streams have arrived, or 0 if none have
+	gap bool // the session's live state was lost in the move
 }
 
 // handlePivotResult acts on the log's answer to a pivot, and returns the response for the source. If the session has
@@ -406,9 +405,6 @@ func (in *incoming) activateSession(s *session, res *wire.Result, with carried) 
 	if s.act == nil || s.act.epoch < epoch {
 		s.disconnectAllClients(wire.Code_RETRY, "the session was moved here again")
 		s.rebuildActivation(res)
-		if with.streamsSince != 0 {
-			s.act.streamsSince = with.streamsSince
-		}
 	}
 	if s.act.epoch == epoch {
 		s.attachWarmClients(in.warm, with.gap)

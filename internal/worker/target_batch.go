@@ -171,7 +171,7 @@ func (t *Target) activateBatch(sessions []arrivingSession, outcome *wire.Result,
 // snapshot; if not, the live state counts as lost.
 func (a arrivingSession) activate(result *wire.Result, committed bool, done func()) {
 	var with carried
-	state := &wire.ConnectionState{Live: a.state.GetLive(), HasLive: a.state.GetHasLive(), StreamsSince: a.state.GetStreamsSince()}
+	state := &wire.ConnectionState{Live: a.state.GetLive(), HasLive: a.state.GetHasLive()}
 	a.s.finishCommit([]*wire.Result{result}, nil,
 		func(s *session, res []*wire.Result) { with = s.installCarriedState(res[0], state, committed) },
 		func(res []*wire.Result, err error) {

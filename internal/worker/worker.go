@@ -40,7 +40,6 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/login"
 	"github.com/baton-cluster/baton/internal/worker/recent"
 	"github.com/baton-cluster/baton/internal/worker/room"
-	"github.com/baton-cluster/baton/internal/worker/streams"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 )
@@ -112,7 +111,7 @@ type Config struct {
 	// log. Unless the worker still has its lease, clients that wait for a response then get UNAVAILABLE and try another
 	// node. Zero means StallAfterDefault.
 	StallAfter time.Duration
-	// HandlerTimeout bounds each run of a handler, except those of byte streams; 0: no limit.
+	// HandlerTimeout bounds each run of a handler; 0: no limit.
 	HandlerTimeout time.Duration
 	// SleepAfter is how long a session is idle before it is put to sleep; 0 or less: never.
 	SleepAfter time.Duration
@@ -230,7 +229,6 @@ type Worker struct {
 	progress    progress
 	served      servedRing
 	live        *live.Table
-	streams     *streams.Table
 	rooms       room.Config
 	wakeups     wakeups
 	counters    counters
@@ -299,7 +297,6 @@ func New(cfg Config) *Worker {
 		Clock:  cfg.Clock,
 	})
 	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
-	w.streams = streams.New(w.ctx, streams.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.rooms = room.Config{Handlers: cmp.Or[room.Handlers](cfg.Signals, noSignalHandlers{}), Clock: cfg.Clock, Spawn: w.spawn}
 	w.spawn(w.watchProgress)
 	w.wakeups.start()
@@ -358,10 +355,8 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 		att, session = w.handleOpen(link, f.Open, who), f.Open.GetSession()
 	case *wire.ClientFrame_Attach:
 		att, session = w.serveAttach(link, f.Attach, who), f.Attach.GetSession()
-	case *wire.ClientFrame_Stream:
-		w.serveStream(link, f.Stream)
 	default:
-		link.Bye(wire.Code_BAD_REQUEST, "a stream begins with open, attach or stream")
+		link.Bye(wire.Code_BAD_REQUEST, "a stream begins with open or attach")
 	}
 	// Frames are served here, not in the functions above, to keep the goroutine's
 	// stack small: there may be many clients.
@@ -457,9 +452,6 @@ func (w *Worker) handleRestore() {
 		w.deactivateIfEpochOver(id)
 	}
 	w.access.expelDeniedClients("", "")
-	for _, id := range w.streams.SessionIDs() {
-		w.streams.EndIfEpochOver(id)
-	}
 	for _, sb := range w.standbys.listAll() {
 		w.standbys.followFailover(sb)
 	}
@@ -507,7 +499,6 @@ func (w *Worker) Release(session string) { w.deactivateIfEpochOver(session) }
 // is left to its move.
 func (w *Worker) deactivateIfEpochOver(id string) {
 	w.live.EndIfEpochOver(id)
-	w.streams.EndIfEpochOver(id)
 	s := w.findSession(id)
 	if s == nil {
 		return
@@ -551,7 +542,6 @@ func (w *Worker) deactivateAll(code wire.Code, message string) {
 		s.deactivate(code, message)
 		s.mu.Unlock()
 	}
-	w.streams.EndAllStreams(code, message)
 	w.target.rejectAllIncoming(code)
 	if code == wire.Code_SHUTTING_DOWN {
 		w.live.EndAllSessions(handler.EndStopped)

@@ -79,7 +79,6 @@ var features = []feature{
 	{"give [presence](../guides/signals.md#presence) a type; it works without one", "", "presence", ""},
 	{"keep memory beside the state", "Mux.OnFreeze Mux.OnResume Mux.OnEnd", "memory saveMemory freeMemory tx.memory tx.peekMemory", ""},
 	{"run a [tick](../guides/ticks.md) that writes no log", "", "tick live.call", ""},
-	{"serve byte streams", "Mux.HandleStream", "", ""},
 	{"wrap all handlers in middleware", "Mux.Use", "", ""},
 	{"upgrade the state by versions", "Mux.SetStateVersion", "stateVersion migrate", "SessionType.state_version @migrate"},
 }

@@ -129,13 +129,6 @@ func (t *torture) finalRead(ctx context.Context, n *lane, ops []history.Op) {
 	}
 	n.adopt(s)
 	_, client := n.current()
-	if n.kind == streams { // now nothing may end one
-		if _, err := exchange(limited, s, "mirror", makeNoise(1, streamMax)); err != nil {
-			t.complain(
-				check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "a stream after healing: " + err.Error()},
-			)
-		}
-	}
 	if n.kind == items {
 		t.finalItems(limited, n, ops)
 		return

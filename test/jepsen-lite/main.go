@@ -263,8 +263,7 @@ func printCounts(w io.Writer, r report) {
 			h.Gaps,
 		)
 	}
-	fmt.Fprintf(w, "%d short lives, %d streams with %.0f MB, %d cut; %d thefts tried\n",
-		r.Tally.Lives, r.Tally.Streams, float64(r.Tally.StreamBytes)/1e6, r.Tally.StreamsCut, sum(r.Tally.Thefts))
+	fmt.Fprintf(w, "%d short lives; %d thefts tried\n", r.Tally.Lives, sum(r.Tally.Thefts))
 	fmt.Fprintf(w, "%d messages between sessions, %d of them returned; %d results of tasks, %d tasks cancelled; %d alarms retried\n",
 		r.Bank.Sent, r.Bank.Returned, r.Bank.Results, r.Bank.Cancelled, r.Bank.Retried)
 	fmt.Fprintf(w, "latency p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",

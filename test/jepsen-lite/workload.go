@@ -30,9 +30,8 @@ const (
 	appends  slotKind = "append"
 	pushes   slotKind = "push"
 	shared   slotKind = "shared" // a register that several clients share
-	streams  slotKind = "stream"
-	churning slotKind = "churn" // short lives
-	theft    slotKind = "theft" // others try to get at it
+	churning slotKind = "churn"  // short lives
+	theft    slotKind = "theft"  // others try to get at it
 	alarms   slotKind = "alarm"
 	revoking slotKind = "revocation" // a room whose users are disconnected
 	items    slotKind = "items"      // a list and a map that several clients share
@@ -42,7 +41,6 @@ var slotKinds = []slotKind{
 	counter,
 	register,
 	shared,
-	streams,
 	appends,
 	pushes,
 	churning,
@@ -56,7 +54,7 @@ var slotKinds = []slotKind{
 }
 
 // cellSlotKinds replaces slotKinds in a run with cells.
-var cellSlotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, alarms, revoking, items, items}
+var cellSlotKinds = []slotKind{counter, register, shared, appends, pushes, churning, alarms, revoking, items, items}
 
 const (
 	// opLimit is long, so that an operation outlives most faults and its outcome
@@ -236,8 +234,6 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 	case churning:
 		hands = 0
 		n.churn(span, rng, &wg)
-	case streams:
-		hands = streamHands
 	case theft, revoking:
 		hands = 1
 	}
@@ -334,9 +330,6 @@ func (n *lane) work(ctx context.Context, rng *rand.Rand) {
 		case alarms:
 			n.remind(s, client, rng)
 			pause(ctx, alarmPause)
-		case streams:
-			n.flow(s, rng)
-			n.load.yield(ctx)
 		case theft:
 			n.tempt(s, rng)
 			n.count(s, client, rng)

@@ -168,11 +168,8 @@ func (l *load) expect(g gone) {
 
 // tally counts what the ledgers do not.
 type tally struct {
-	Lives       int            `json:"lives"` // of short-lived sessions
-	Streams     int            `json:"streams"`
-	StreamBytes int64          `json:"stream_bytes"`
-	StreamsCut  int            `json:"streams_cut"` // ended before their time, with a reason
-	Thefts      map[string]int `json:"thefts"`      // attempts, by the answer
+	Lives  int            `json:"lives"`  // of short-lived sessions
+	Thefts map[string]int `json:"thefts"` // attempts, by the answer
 }
 
 func (l *load) count(fn func(*tally)) {

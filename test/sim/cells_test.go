@@ -167,7 +167,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 	})
 }
 
-// TestCellsGrowAndShrinkUnnoticed: without faults no call fails, and no live state or byte stream is lost.
+// TestCellsGrowAndShrinkUnnoticed: without faults no call fails, and no live state is lost.
 func TestCellsGrowAndShrinkUnnoticed(t *testing.T) { growAndShrink(t, 1, false) }
 
 // TestCellsGrowAndShrink: no promise breaks while leaders, sources and targets crash and cells are partitioned.

@@ -102,7 +102,6 @@ func (w *world) application() *server.Mux {
 		}
 		return left, nil
 	})
-	m.HandleStream("mirror", w.mirror, server.Resumable())
 	return m
 }
 

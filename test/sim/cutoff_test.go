@@ -202,7 +202,7 @@ func TestCutOffNodeServesNoRevokedClient(t *testing.T) {
 	}
 }
 
-// TestTunnel: while the owner's user port is closed, a relay carries large values and byte streams through the
+// TestTunnel: while the owner's user port is closed, a relay carries large values through the
 // management port, also in a move. Afterwards relays use the user port again.
 func TestTunnel(t *testing.T) {
 	scene(t, func(s *stage) {
@@ -221,7 +221,6 @@ func TestTunnel(t *testing.T) {
 			}
 		}
 		checkValue()
-		rig.Must(t, s.echo(session).Close())
 		if session.Owner().Name != owner.name {
 			t.Errorf("%s owns the session", session.Owner().Name)
 		}

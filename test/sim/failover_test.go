@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -317,8 +316,8 @@ func (s *stage) find(m *machine) admin.NodeStatus {
 	return admin.NodeStatus{}
 }
 
-// TestQuietClientsAfterACrash: the process of a node ends. Clients that have an open byte
-// stream, or only wait for pushes, are served again as soon as those that call, and no
+// TestQuietClientsAfterACrash: the process of a node ends. Clients that only wait for
+// pushes are served again as soon as those that call, and no
 // push is lost that was committed.
 func TestQuietClientsAfterACrash(t *testing.T) {
 	const within = 300 * time.Millisecond
@@ -334,11 +333,10 @@ func TestQuietClientsAfterACrash(t *testing.T) {
 				if which == "a follower" {
 					dies = s.followers()[0]
 				}
-				streaming, waiting := s.openAt("streams", dies, time.Hour), s.openAt("waits", dies, time.Hour)
+				waiting := s.openAt("waits", dies, time.Hour)
 				pushes := make(chan string, 100)
 				waiting.OnPush(func(p baton.Push) { pushes <- string(p.Payload) })
 				writer := s.again(waiting)
-				st := s.echo(streaming)
 				time.Sleep(5 * time.Second) // both clients have a standby
 				const sum = 20
 				for range sum - 1 { // openAt has made one
@@ -349,13 +347,6 @@ func TestQuietClientsAfterACrash(t *testing.T) {
 				dies.die()
 				for range 10 { // as supervisors do until they get an answer
 					dies.report()
-				}
-				if _, err := st.Read(make([]byte, 1)); !errors.Is(err, baton.ErrStreamLost) {
-					s.t.Errorf("the stream ends with %v", err)
-				}
-				_ = s.echo(streaming).Close()
-				if took := time.Since(crashed); took > within {
-					s.t.Errorf("a stream works again after %v", took)
 				}
 				s.bump(writer)
 				for want := 1; want <= sum+1; want++ {
@@ -368,24 +359,5 @@ func TestQuietClientsAfterACrash(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-// echo opens a stream that has brought a byte back.
-func (s *stage) echo(session *baton.Session) *baton.Stream {
-	s.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	for {
-		st, err := session.OpenStream(context.Background(), "mirror", nil)
-		if err == nil {
-			if _, err = st.Write([]byte{mirrored(0)}); err == nil {
-				_, err = st.Read(make([]byte, 1))
-			}
-		}
-		if err == nil {
-			return st
-		}
-		rig.Must(s.t, ctx.Err())
 	}
 }

@@ -39,8 +39,7 @@ type result struct {
 	Ops    int
 	KeyOps int // Redis commands that were answered
 	Moves  int
-	Faults map[string]int // moves and how streams ended are not among them
-	Ended  map[string]int // streams, by how
+	Faults map[string]int // moves are not among them
 	Failed map[string]int // calls, by why
 }
 
@@ -48,7 +47,7 @@ type result struct {
 const resultMark = "sim-result "
 
 func (w *world) result(ledgers map[string]*ledger) result {
-	r := result{Hours: time.Since(w.start).Hours(), Faults: map[string]int{}, Ended: map[string]int{}, Failed: map[string]int{}}
+	r := result{Hours: time.Since(w.start).Hours(), Faults: map[string]int{}, Failed: map[string]int{}}
 	for _, l := range ledgers {
 		r.Ops += l.calls + l.reads
 		for k, n := range l.errs {
@@ -56,9 +55,7 @@ func (w *world) result(ledgers map[string]*ledger) result {
 		}
 	}
 	for k, n := range w.faults {
-		switch how, stream := strings.CutPrefix(k, "stream-"); {
-		case stream:
-			r.Ended[how] += n
+		switch {
 		case strings.HasPrefix(k, "refused-"):
 			r.Failed[strings.TrimPrefix(k, "refused-")] += n
 		case k == "moved":
@@ -76,7 +73,7 @@ func (r *result) add(o result) {
 	for _, sum := range []struct {
 		to *map[string]int
 		of map[string]int
-	}{{&r.Faults, o.Faults}, {&r.Ended, o.Ended}, {&r.Failed, o.Failed}} {
+	}{{&r.Faults, o.Faults}, {&r.Failed, o.Failed}} {
 		if *sum.to == nil {
 			*sum.to = map[string]int{}
 		}
@@ -91,8 +88,8 @@ func (r result) String() string {
 	for k := range maps.Keys(r.Faults) {
 		n += r.Faults[k]
 	}
-	return fmt.Sprintf("%.2f virtual hours, %d operations, %d Redis commands, %d moves, %d faults %v, failed %v, streams ended %v",
-		r.Hours, r.Ops, r.KeyOps, r.Moves, n, r.Faults, r.Failed, r.Ended)
+	return fmt.Sprintf("%.2f virtual hours, %d operations, %d Redis commands, %d moves, %d faults %v, failed %v",
+		r.Hours, r.Ops, r.KeyOps, r.Moves, n, r.Faults, r.Failed)
 }
 
 func setting(name, otherwise string) string {

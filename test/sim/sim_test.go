@@ -111,7 +111,6 @@ func (w *world) load() (ledgers map[string]*ledger, secrets map[string][]byte) {
 		}
 		ledgers[id], secrets[id] = l, s.Secret()
 		writer.write(s, l)
-		writer.stream(s, l)
 		for _, c := range w.clients {
 			r, err := c.c.Resume(ctx, id, s.Secret())
 			rig.Must(w.t, err)

@@ -33,9 +33,8 @@ var importTable = map[string]string{
 	"internal/env/fileowner":              "",
 	"internal/env/steady":                 "",
 	"internal/node/supervise":             "",
-	"internal/wire/bytestream":            "internal/wire",
 	"internal/wire/kv":                    "internal/wire",
-	"internal/worker":                     "internal/worker/recent internal/worker/room internal/env internal/measure/meter internal/env/gopool internal/wire/topic internal/measure/tracing internal/wire migrate store store/state internal/worker/handler internal/worker/live internal/worker/locate internal/worker/login internal/worker/streams",
+	"internal/worker":                     "internal/worker/recent internal/worker/room internal/env internal/measure/meter internal/env/gopool internal/wire/topic internal/measure/tracing internal/wire migrate store store/state internal/worker/handler internal/worker/live internal/worker/locate internal/worker/login",
 	"internal/worker/handler":             "internal/worker/room internal/wire store store/state",
 	"internal/worker/handler/handlertest": "internal/wire internal/worker/handler store store/state",
 	"internal/worker/live":                "internal/env internal/wire internal/worker/handler store",
@@ -43,7 +42,6 @@ var importTable = map[string]string{
 	"internal/worker/room":                "internal/env internal/wire internal/wire/topic",
 	"internal/worker/login":               "internal/env internal/wire internal/worker/handler store",
 	"internal/worker/locate":              "internal/env internal/wire migrate store",
-	"internal/worker/streams":             "internal/env internal/wire internal/wire/bytestream internal/worker/handler store",
 	"internal/worker/backend":             "internal/measure/meter internal/env internal/env/gopool internal/measure/tracing internal/wire internal/worker internal/worker/handler",
 	"internal/wire/topic":                 "",
 	"internal/wire/codec":                 "internal/wire",
@@ -68,12 +66,12 @@ var importTable = map[string]string{
 	"fsm":                                 "internal/database internal/wire store store/state",
 	"internal/database":                   "internal/env store/table",
 	"membership":                          "internal/env internal/wire",
-	"internal/client":                     "internal/wire/topic internal/wire/bytestream internal/env internal/measure/tracing internal/wire rpcnet",
-	"rpcnet":                              "internal/wire/bytestream internal/net/connlimit internal/env internal/wire",
+	"internal/client":                     "internal/wire/topic internal/env internal/measure/tracing internal/wire rpcnet",
+	"rpcnet":                              "internal/net/connlimit internal/env internal/wire",
 	"internal/net/peer":                   "internal/net/connlimit internal/env internal/env/gopool internal/wire rpcnet",
 	"internal/lab/memlog":                 "internal/wire store store/table",
 	"internal/lab/pkitest":                "internal/pki",
-	"migrate":                             "internal/wire/bytestream internal/wire",
+	"migrate":                             "internal/wire",
 	"internal/leader/cells":               "internal/env internal/net/peer internal/wire migrate store store/state",
 	"internal/leader/director":            "internal/net/probe internal/env internal/measure/meter internal/raft/lease internal/wire migrate store",
 	"internal/raft/raftlog":               "internal/measure/histogram internal/env internal/wire",
@@ -110,7 +108,7 @@ var importTable = map[string]string{
 	"internal/node/keyring":               "internal/node/trust admin internal/leader/cells internal/env internal/net/peer internal/node/roster internal/wire internal/worker migrate internal/pki store",
 	"internal/node/incarnation":           "internal/raft/contact cluster internal/env internal/raft/lease internal/net/peer internal/node/roster internal/node/supervise internal/wire membership store",
 	"internal/observe/monitor":            "internal/worker/room internal/node/admission internal/measure/histogram admin cluster internal/worker/app internal/leader/cells internal/gateway/httpapi internal/worker/task internal/worker internal/net/connlimit internal/leader/director internal/env internal/observe/journal internal/measure/meter internal/net/httphost internal/net/httppace internal/raft/raftlog internal/wire rpcnet store cluster/datadir",
-	"internal/operator":                   "cluster/repair internal/node/trust admin cluster internal/worker/backend internal/leader/cells internal/leader/director internal/env internal/observe/journal internal/raft/lease internal/net/peer internal/raft/raftlog internal/node/roster internal/wire internal/worker membership migrate rpcnet store store/state server/backup internal/worker/streams fsm",
+	"internal/operator":                   "cluster/repair internal/node/trust admin cluster internal/worker/backend internal/leader/cells internal/leader/director internal/env internal/observe/journal internal/raft/lease internal/net/peer internal/raft/raftlog internal/node/roster internal/wire internal/worker membership migrate rpcnet store store/state server/backup fsm",
 	"server":                              "internal/archive cluster/offline cluster/repair internal/net/connlimit internal/raft/contact internal/net/tunnel internal/node/links internal/net/probe internal/node/trust internal/worker/room internal/node/admission internal/node/departure internal/node/resources admin internal/leader/cells internal/observe/dashboard cluster internal/env/gctune internal/env/livefile internal/worker/app internal/worker/backend internal/wire/codec internal/worker/task internal/wire/topic internal/gateway/httpapi internal/gateway/redis internal/gateway/web internal/leader/director internal/env internal/observe/journal internal/measure/meter internal/net/httphost internal/node/incarnation internal/node/keyring internal/wire/kv internal/raft/lease internal/observe/monitor internal/worker/muxparts internal/operator internal/net/peer internal/raft/raftlog internal/node/roster internal/env/steady internal/node/supervise internal/measure/tracing internal/wire internal/worker membership internal/pki rpcnet store internal/leader/archiver server/backup internal/worker/handler cluster/datadir internal/node/access internal/node/recovery",
 	"internal/gateway/redis":              "internal/net/connlimit cluster cluster/keyread internal/env internal/gateway/redis/lua internal/leader/cells internal/net/peer internal/node/roster internal/wire store store/keyspace",
 	"internal/operator/restore":           "admin fsm internal/env internal/wire server/backup store/state",
@@ -145,7 +143,6 @@ var thirdParty = map[string]string{
 	"store/table":              "net os sync math/rand math/rand/v2 crypto/rand log log/slog github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"fsm":                      "net os math/rand math/rand/v2 crypto/rand github.com/quic-go/quic-go",
 	"internal/wire":            "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
-	"internal/wire/bytestream": "net os sync context github.com/quic-go/quic-go",
 	"internal/worker":          "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"migrate":                  "net os sync math/rand math/rand/v2 log log/slog github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"internal/leader/director": "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
@@ -218,7 +215,7 @@ func checkImports(t *testing.T, pkg, path string) {
 // from their caller.
 func TestNoClockOfItsOwn(t *testing.T) {
 	t.Chdir(root)
-	for _, pkg := range []string{"internal/wire/bytestream", "store", "store/keyspace", "store/state", "store/table", "internal/raft/lease", "migrate", "internal/leader/director", "internal/worker", "internal/measure/meter", "internal/observe/journal"} {
+	for _, pkg := range []string{"store", "store/keyspace", "store/state", "store/table", "internal/raft/lease", "migrate", "internal/leader/director", "internal/worker", "internal/measure/meter", "internal/observe/journal"} {
 		files, err := filepath.Glob(filepath.Join(pkg, "*.go"))
 		rig.Must(t, err)
 		for _, path := range files {

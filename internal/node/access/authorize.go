@@ -137,8 +137,8 @@ func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 		r.IdentityTag = attach.GetIdentityTag()
 		who, err = a.admitAttach(st.Context(), r, attach)
 		attach.Credentials, attach.Pass = nil, nil
-	default: // a byte stream is authorized by its attachment's token
-		return who, true
+	default:
+		err = wire.Errorf(wire.Code_BAD_REQUEST, "a session's stream begins with open or attach")
 	}
 	if err != nil {
 		e := wire.AsError(err)

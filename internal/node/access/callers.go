@@ -64,7 +64,7 @@ func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who wo
 	if st.Relayed() && who.Grant != nil && !admission.IsExempt(who.Grant) {
 		st.SetMeter(relayedMeter{c.charges, st.RelayName(), who.Grant.Key()})
 	}
-	if st.Relayed() || who.Grant == nil { // the client's own node limits it; a byte stream has its own flow control
+	if st.Relayed() || who.Grant == nil { // the client's own node limits it
 		c.cfg.Serve(st, first, who)
 		return
 	}

@@ -1,14 +1,12 @@
 package handler
 
 import (
-	"context"
-	"io"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Application runs calls, queries, alarms, byte streams and hooks; package server's Mux provides
+// Application runs calls, queries, alarms and hooks; package server's Mux provides
 // one. The worker checks a request against Method and Hooks before it passes the request on, and
 // recovers from panics.
 type Application interface {
@@ -26,8 +24,6 @@ type Application interface {
 	Invoke(tx *Tx, call Call) ([]byte, error)
 	// Query runs a read-only method. It may overlap with other handlers of the session.
 	Query(v *View, method string, payload []byte) ([]byte, error)
-	// ServeStream runs the handler of a byte stream, and returns when the handler has returned.
-	ServeStream(st Stream, method string) error
 
 	// Freeze hands over a session's live state, encoded, when the session is about to move. No handler of the session
 	// runs until Resume is called: at the target or, if the move aborts, at this node. If Freeze returns an error, the
@@ -55,8 +51,6 @@ type Method struct {
 	// Remote is set for a method that runs in an app, and so cannot crash the node. The Application enforces the time
 	// limit of such a method, not the worker.
 	Remote bool
-	// Resumable is set for a byte stream whose handler starts again at the new owner after a planned move.
-	Resumable bool
 }
 
 // MethodKind is the kind of handler that a method has.
@@ -66,7 +60,6 @@ type MethodKind uint8
 const (
 	MethodWrite MethodKind = iota + 1
 	MethodRead
-	MethodStream
 )
 
 // Hooks lists the optional handlers of an Application.
@@ -165,22 +158,4 @@ func (o Origin) IsStored() bool {
 		return true
 	}
 	return false
-}
-
-// Stream is one run of a handler on a byte stream. streams.Run implements it, and documents the methods.
-type Stream interface {
-	io.ReadWriter
-	SendMessage(m []byte) error
-	RecvMessage() ([]byte, error)
-	ReadOffset() uint64
-	WriteOffset() uint64
-	Ack(to uint64, cookie []byte) error
-	Commit(fn func(*Tx) error) error
-
-	Context() context.Context
-	Session() string
-	Fence() Fence
-	Method() string
-	Argument() []byte
-	Resumed() (cookie []byte, again bool)
 }

@@ -8,8 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Guard wraps a node's Application. Its Call methods run the application's hooks and stream handlers, and turn panics
-// into errors.
+// Guard wraps a node's Application. Its Call methods run the application's hooks, and turn panics into errors.
 type Guard struct {
 	Application
 	Tasks TaskRunner // nil if the node runs no tasks
@@ -33,12 +32,6 @@ func (g *Guard) CheckMessage(to, method string, payload []byte) error {
 		return apps.CheckMessage(to, method, payload)
 	}
 	return nil
-}
-
-// CallStreamHandler runs the application's handler for a byte stream. A panic is returned as HANDLER_PANIC.
-func (g *Guard) CallStreamHandler(st Stream) (err error) {
-	defer g.RecoverPanic(st.Method(), &err)
-	return g.ServeStream(st, st.Method())
 }
 
 // CallFreezeHook calls Application.Freeze, and returns the session's encoded live state. A panic is returned as
