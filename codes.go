@@ -84,7 +84,7 @@ const (
 	CodeInternal         = Code(wire.Code_INTERNAL)
 
 	// A stream has ended.
-	CodeStreamEnded = Code(wire.Code_STREAM_ENDED)
-	CodeStreamLost  = Code(wire.Code_STREAM_LOST)
-	CodeStreamMoved = Code(wire.Code_STREAM_MOVED)
+	CodeStreamEnded   = Code(wire.Code_STREAM_ENDED)
+	CodeStreamLost    = Code(wire.Code_STREAM_LOST)
+	CodeStreamTooSlow = Code(wire.Code_STREAM_TOO_SLOW)
 )

@@ -86,9 +86,12 @@ var (
 	ErrStateTooNew = &Error{Code: CodeStateTooNew}
 	// ErrUpgradeFailed refuses calls and queries while the application's upgrade hook fails.
 	ErrUpgradeFailed = &Error{Code: CodeUpgradeFailed}
-	// ErrStreamLost and ErrStreamMoved end streams that could not follow their session.
-	ErrStreamLost  = &Error{Code: CodeStreamLost}
-	ErrStreamMoved = &Error{Code: CodeStreamMoved}
+	// ErrStreamLost ends a stream whose client was away for a minute, or whose session was restored.
+	ErrStreamLost = &Error{Code: CodeStreamLost}
+	// ErrStreamTooSlow ends a stream whose client has left too many messages unread.
+	ErrStreamTooSlow = &Error{Code: CodeStreamTooSlow}
+	// ErrStreamEnded refuses a message for a stream that has closed.
+	ErrStreamEnded = &Error{Code: CodeStreamEnded}
 )
 
 // AppError returns an error with a code of your application's own, for example

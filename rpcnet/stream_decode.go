@@ -65,8 +65,24 @@ func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
 	case *wire.ClientFrame_PushAck, *wire.ClientFrame_Close, *wire.ClientFrame_Detach, *wire.ClientFrame_Confirm,
 		*wire.ClientFrame_Signal, *wire.ClientFrame_SignalsWanted:
 		return f, nil
+	case *wire.ClientFrame_StreamInput:
+		return f, orNil(checkStreamInput(k.StreamInput))
 	}
 	return nil, badRequest("unknown frame kind; the client may be newer")
+}
+
+// checkStreamInput checks all of a StreamInput but the content of its message, which closes only its stream if it is
+// invalid.
+func checkStreamInput(in *wire.StreamInput) *wire.Error {
+	switch {
+	case len(in.GetStream()) != wire.StreamIDBytes:
+		return badRequest("the id of a stream has %d bytes, got %d", wire.StreamIDBytes, len(in.GetStream()))
+	case (in.GetNumber() == 0) != (len(in.GetMessage()) == 0):
+		return badRequest("a stream's message and its number must come together")
+	case len(in.GetText()) > wire.StreamEndTextBytesMax || !wire.IsStreamStatus(in.GetStatus()):
+		return badRequest("a stream closes with a WebSocket's close code, and at most %d bytes of text", wire.StreamEndTextBytesMax)
+	}
+	return nil
 }
 
 // checkFirstFrame checks a frame that begins a stream.

@@ -36,7 +36,7 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 			added = -1
 		}
 		all, p.grown = all+added, p.grown+added*state.CollectionCharge(c.GetName())
-		if !wire.IsOutputList(c.GetName()) {
+		if !wire.IsInternalList(c.GetName()) {
 			own += added
 		}
 	}
@@ -60,7 +60,7 @@ func checkItems(change *wire.CollectionChange) wire.Code {
 			return wire.Code_BAD_KEY
 		case max(len(c.GetValue()), int(c.GetReplaced().GetBytes())) > bytesMax:
 			return wire.Code_VALUE_TOO_LARGE
-		case i > 0 && c.GetKey() <= items[i-1].GetKey(), c.GetDelete() && c.GetReplaced() == nil, c.GetPush() != 0:
+		case i > 0 && c.GetKey() <= items[i-1].GetKey(), c.GetDelete() && c.GetReplaced() == nil, c.GetPush() != 0, c.GetShared() != 0:
 			return wire.Code_BAD_REQUEST
 		}
 	}

@@ -309,6 +309,9 @@ func checkWrite(c *wire.Write) wire.Code {
 			return wire.Code_VALUE_TOO_LARGE
 		}
 	}
+	if c.SharedBytes() > wire.StreamWriteBytesMax {
+		return wire.Code_VALUE_TOO_LARGE
+	}
 	code := cmp.Or(checkPushes(c), checkTimers(c.GetTimers()), checkSends(c.GetSends()))
 	if code == wire.Code_OK && len(c.GetReply().GetPayload())+len(c.GetReply().GetMessage()) > wire.ReplyBytesMax {
 		return wire.Code_REPLY_TOO_LARGE

@@ -32,7 +32,7 @@ type Permission int32
 const (
 	Permission_PERMISSION_UNSPECIFIED Permission = 0
 	Permission_PERMISSION_LISTEN      Permission = 1 // receive pushes, and query
-	Permission_PERMISSION_CALL        Permission = 2 // call methods, and open byte streams
+	Permission_PERMISSION_CALL        Permission = 2 // call methods, and open streams
 	Permission_PERMISSION_CLOSE       Permission = 3 // close the session
 	Permission_PERMISSION_INTERNAL    Permission = 4 // call internal methods
 )
@@ -90,12 +90,10 @@ type ClientFrame struct {
 	//	*ClientFrame_Close
 	//	*ClientFrame_Detach
 	//	*ClientFrame_Confirm
-	//	*ClientFrame_Stream
-	//	*ClientFrame_StreamData
-	//	*ClientFrame_StreamAck
-	//	*ClientFrame_StreamCancel
 	//	*ClientFrame_Signal
 	//	*ClientFrame_SignalsWanted
+	//	*ClientFrame_Stream
+	//	*ClientFrame_StreamInput
 	Kind          isClientFrame_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -214,42 +212,6 @@ func (x *ClientFrame) GetConfirm() *Confirm {
 	return nil
 }
 
-func (x *ClientFrame) GetStream() *StreamReq {
-	if x != nil {
-		if x, ok := x.Kind.(*ClientFrame_Stream); ok {
-			return x.Stream
-		}
-	}
-	return nil
-}
-
-func (x *ClientFrame) GetStreamData() *StreamData {
-	if x != nil {
-		if x, ok := x.Kind.(*ClientFrame_StreamData); ok {
-			return x.StreamData
-		}
-	}
-	return nil
-}
-
-func (x *ClientFrame) GetStreamAck() *StreamAck {
-	if x != nil {
-		if x, ok := x.Kind.(*ClientFrame_StreamAck); ok {
-			return x.StreamAck
-		}
-	}
-	return nil
-}
-
-func (x *ClientFrame) GetStreamCancel() *StreamCancel {
-	if x != nil {
-		if x, ok := x.Kind.(*ClientFrame_StreamCancel); ok {
-			return x.StreamCancel
-		}
-	}
-	return nil
-}
-
 func (x *ClientFrame) GetSignal() *Signal {
 	if x != nil {
 		if x, ok := x.Kind.(*ClientFrame_Signal); ok {
@@ -263,6 +225,24 @@ func (x *ClientFrame) GetSignalsWanted() *SignalsWanted {
 	if x != nil {
 		if x, ok := x.Kind.(*ClientFrame_SignalsWanted); ok {
 			return x.SignalsWanted
+		}
+	}
+	return nil
+}
+
+func (x *ClientFrame) GetStream() *StreamReq {
+	if x != nil {
+		if x, ok := x.Kind.(*ClientFrame_Stream); ok {
+			return x.Stream
+		}
+	}
+	return nil
+}
+
+func (x *ClientFrame) GetStreamInput() *StreamInput {
+	if x != nil {
+		if x, ok := x.Kind.(*ClientFrame_StreamInput); ok {
+			return x.StreamInput
 		}
 	}
 	return nil
@@ -308,28 +288,20 @@ type ClientFrame_Confirm struct {
 	Confirm *Confirm `protobuf:"bytes,9,opt,name=confirm,proto3,oneof"`
 }
 
-type ClientFrame_Stream struct {
-	Stream *StreamReq `protobuf:"bytes,20,opt,name=stream,proto3,oneof"` // first frame of a byte stream
-}
-
-type ClientFrame_StreamData struct {
-	StreamData *StreamData `protobuf:"bytes,21,opt,name=stream_data,json=streamData,proto3,oneof"`
-}
-
-type ClientFrame_StreamAck struct {
-	StreamAck *StreamAck `protobuf:"bytes,22,opt,name=stream_ack,json=streamAck,proto3,oneof"`
-}
-
-type ClientFrame_StreamCancel struct {
-	StreamCancel *StreamCancel `protobuf:"bytes,23,opt,name=stream_cancel,json=streamCancel,proto3,oneof"` // last frame of a byte stream
-}
-
 type ClientFrame_Signal struct {
 	Signal *Signal `protobuf:"bytes,14,opt,name=signal,proto3,oneof"`
 }
 
 type ClientFrame_SignalsWanted struct {
 	SignalsWanted *SignalsWanted `protobuf:"bytes,15,opt,name=signals_wanted,json=signalsWanted,proto3,oneof"`
+}
+
+type ClientFrame_Stream struct {
+	Stream *StreamReq `protobuf:"bytes,20,opt,name=stream,proto3,oneof"`
+}
+
+type ClientFrame_StreamInput struct {
+	StreamInput *StreamInput `protobuf:"bytes,24,opt,name=stream_input,json=streamInput,proto3,oneof"`
 }
 
 func (*ClientFrame_Hello) isClientFrame_Kind() {}
@@ -350,17 +322,13 @@ func (*ClientFrame_Detach) isClientFrame_Kind() {}
 
 func (*ClientFrame_Confirm) isClientFrame_Kind() {}
 
-func (*ClientFrame_Stream) isClientFrame_Kind() {}
-
-func (*ClientFrame_StreamData) isClientFrame_Kind() {}
-
-func (*ClientFrame_StreamAck) isClientFrame_Kind() {}
-
-func (*ClientFrame_StreamCancel) isClientFrame_Kind() {}
-
 func (*ClientFrame_Signal) isClientFrame_Kind() {}
 
 func (*ClientFrame_SignalsWanted) isClientFrame_Kind() {}
+
+func (*ClientFrame_Stream) isClientFrame_Kind() {}
+
+func (*ClientFrame_StreamInput) isClientFrame_Kind() {}
 
 type ServerFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -378,13 +346,10 @@ type ServerFrame struct {
 	//	*ServerFrame_Bounced
 	//	*ServerFrame_Bye
 	//	*ServerFrame_AckWanted
-	//	*ServerFrame_StreamOpened
-	//	*ServerFrame_StreamData
-	//	*ServerFrame_StreamAck
 	//	*ServerFrame_Standing
 	//	*ServerFrame_Successor
-	//	*ServerFrame_StreamCommit
 	//	*ServerFrame_Signals
+	//	*ServerFrame_StreamOutput
 	Kind          isServerFrame_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -530,33 +495,6 @@ func (x *ServerFrame) GetAckWanted() *AckWanted {
 	return nil
 }
 
-func (x *ServerFrame) GetStreamOpened() *StreamOpened {
-	if x != nil {
-		if x, ok := x.Kind.(*ServerFrame_StreamOpened); ok {
-			return x.StreamOpened
-		}
-	}
-	return nil
-}
-
-func (x *ServerFrame) GetStreamData() *StreamData {
-	if x != nil {
-		if x, ok := x.Kind.(*ServerFrame_StreamData); ok {
-			return x.StreamData
-		}
-	}
-	return nil
-}
-
-func (x *ServerFrame) GetStreamAck() *StreamAck {
-	if x != nil {
-		if x, ok := x.Kind.(*ServerFrame_StreamAck); ok {
-			return x.StreamAck
-		}
-	}
-	return nil
-}
-
 func (x *ServerFrame) GetStanding() *Standing {
 	if x != nil {
 		if x, ok := x.Kind.(*ServerFrame_Standing); ok {
@@ -575,19 +513,19 @@ func (x *ServerFrame) GetSuccessor() *Successor {
 	return nil
 }
 
-func (x *ServerFrame) GetStreamCommit() *StreamCommit {
+func (x *ServerFrame) GetSignals() *Signals {
 	if x != nil {
-		if x, ok := x.Kind.(*ServerFrame_StreamCommit); ok {
-			return x.StreamCommit
+		if x, ok := x.Kind.(*ServerFrame_Signals); ok {
+			return x.Signals
 		}
 	}
 	return nil
 }
 
-func (x *ServerFrame) GetSignals() *Signals {
+func (x *ServerFrame) GetStreamOutput() *StreamOutput {
 	if x != nil {
-		if x, ok := x.Kind.(*ServerFrame_Signals); ok {
-			return x.Signals
+		if x, ok := x.Kind.(*ServerFrame_StreamOutput); ok {
+			return x.StreamOutput
 		}
 	}
 	return nil
@@ -645,18 +583,6 @@ type ServerFrame_AckWanted struct {
 	AckWanted *AckWanted `protobuf:"bytes,30,opt,name=ack_wanted,json=ackWanted,proto3,oneof"`
 }
 
-type ServerFrame_StreamOpened struct {
-	StreamOpened *StreamOpened `protobuf:"bytes,20,opt,name=stream_opened,json=streamOpened,proto3,oneof"`
-}
-
-type ServerFrame_StreamData struct {
-	StreamData *StreamData `protobuf:"bytes,21,opt,name=stream_data,json=streamData,proto3,oneof"`
-}
-
-type ServerFrame_StreamAck struct {
-	StreamAck *StreamAck `protobuf:"bytes,22,opt,name=stream_ack,json=streamAck,proto3,oneof"`
-}
-
 type ServerFrame_Standing struct {
 	Standing *Standing `protobuf:"bytes,33,opt,name=standing,proto3,oneof"`
 }
@@ -665,12 +591,12 @@ type ServerFrame_Successor struct {
 	Successor *Successor `protobuf:"bytes,34,opt,name=successor,proto3,oneof"`
 }
 
-type ServerFrame_StreamCommit struct {
-	StreamCommit *StreamCommit `protobuf:"bytes,23,opt,name=stream_commit,json=streamCommit,proto3,oneof"`
-}
-
 type ServerFrame_Signals struct {
 	Signals *Signals `protobuf:"bytes,15,opt,name=signals,proto3,oneof"`
+}
+
+type ServerFrame_StreamOutput struct {
+	StreamOutput *StreamOutput `protobuf:"bytes,24,opt,name=stream_output,json=streamOutput,proto3,oneof"`
 }
 
 func (*ServerFrame_Hello) isServerFrame_Kind() {}
@@ -697,19 +623,13 @@ func (*ServerFrame_Bye) isServerFrame_Kind() {}
 
 func (*ServerFrame_AckWanted) isServerFrame_Kind() {}
 
-func (*ServerFrame_StreamOpened) isServerFrame_Kind() {}
-
-func (*ServerFrame_StreamData) isServerFrame_Kind() {}
-
-func (*ServerFrame_StreamAck) isServerFrame_Kind() {}
-
 func (*ServerFrame_Standing) isServerFrame_Kind() {}
 
 func (*ServerFrame_Successor) isServerFrame_Kind() {}
 
-func (*ServerFrame_StreamCommit) isServerFrame_Kind() {}
-
 func (*ServerFrame_Signals) isServerFrame_Kind() {}
+
+func (*ServerFrame_StreamOutput) isServerFrame_Kind() {}
 
 type Hello struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1884,8 +1804,6 @@ type Attached struct {
 	// gap is true if the session's live state was lost since the client was last
 	// attached, so data that was only in memory may be missing (P5).
 	Gap bool `protobuf:"varint,11,opt,name=gap,proto3" json:"gap,omitempty"`
-	// stream_token proves that a byte stream belongs to this attachment.
-	StreamToken []byte `protobuf:"bytes,20,opt,name=stream_token,json=streamToken,proto3" json:"stream_token,omitempty"`
 	// seq of the first push that this client will receive. Earlier pushes that it has not
 	// received are lost. 0: not reported.
 	PushFirst uint64 `protobuf:"varint,21,opt,name=push_first,json=pushFirst,proto3" json:"push_first,omitempty"`
@@ -2006,13 +1924,6 @@ func (x *Attached) GetGap() bool {
 		return x.Gap
 	}
 	return false
-}
-
-func (x *Attached) GetStreamToken() []byte {
-	if x != nil {
-		return x.StreamToken
-	}
-	return nil
 }
 
 func (x *Attached) GetPushFirst() uint64 {
@@ -2638,26 +2549,9 @@ func (x *Bye) GetOtherNonce() []byte {
 	return nil
 }
 
-// StreamReq is the first frame of a QUIC stream that carries a byte stream of an
-// attached client. It opens the byte stream, or resumes it after a move or a broken
-// QUIC stream. The response is StreamOpened or Bye. In each direction, offsets count
-// bytes from the start of the byte stream.
+// StreamReq is the first frame of a byte stream of release 0.3. The response is Bye STREAM_LOST.
 type StreamReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	ClusterId     []byte                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Session       string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
-	Instance      []byte                 `protobuf:"bytes,4,opt,name=instance,proto3" json:"instance,omitempty"`
-	Token         []byte                 `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`    // of the latest Attached
-	Stream        uint64                 `protobuf:"varint,6,opt,name=stream,proto3" json:"stream,omitempty"` // chosen by the client instance, counting from 1
-	Method        string                 `protobuf:"bytes,7,opt,name=method,proto3" json:"method,omitempty"`
-	Argument      []byte                 `protobuf:"bytes,8,opt,name=argument,proto3" json:"argument,omitempty"`
-	Opened        bool                   `protobuf:"varint,9,opt,name=opened,proto3" json:"opened,omitempty"`      // StreamOpened was received once
-	Born          uint64                 `protobuf:"varint,10,opt,name=born,proto3" json:"born,omitempty"`         // epoch in which this was first sent
-	Received      uint64                 `protobuf:"varint,11,opt,name=received,proto3" json:"received,omitempty"` // the first byte that the client has not received
-	Read          uint64                 `protobuf:"varint,12,opt,name=read,proto3" json:"read,omitempty"`         // the first byte that the client's application has not read
-	Relay         bool                   `protobuf:"varint,13,opt,name=relay,proto3" json:"relay,omitempty"`       // as in AttachReq
-	RelayTo       string                 `protobuf:"bytes,14,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2687,127 +2581,38 @@ func (x *StreamReq) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *StreamReq) GetVersion() uint32 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
-}
-
-func (x *StreamReq) GetClusterId() []byte {
-	if x != nil {
-		return x.ClusterId
-	}
-	return nil
-}
-
-func (x *StreamReq) GetSession() string {
-	if x != nil {
-		return x.Session
-	}
-	return ""
-}
-
-func (x *StreamReq) GetInstance() []byte {
-	if x != nil {
-		return x.Instance
-	}
-	return nil
-}
-
-func (x *StreamReq) GetToken() []byte {
-	if x != nil {
-		return x.Token
-	}
-	return nil
-}
-
-func (x *StreamReq) GetStream() uint64 {
-	if x != nil {
-		return x.Stream
-	}
-	return 0
-}
-
-func (x *StreamReq) GetMethod() string {
-	if x != nil {
-		return x.Method
-	}
-	return ""
-}
-
-func (x *StreamReq) GetArgument() []byte {
-	if x != nil {
-		return x.Argument
-	}
-	return nil
-}
-
-func (x *StreamReq) GetOpened() bool {
-	if x != nil {
-		return x.Opened
-	}
-	return false
-}
-
-func (x *StreamReq) GetBorn() uint64 {
-	if x != nil {
-		return x.Born
-	}
-	return 0
-}
-
-func (x *StreamReq) GetReceived() uint64 {
-	if x != nil {
-		return x.Received
-	}
-	return 0
-}
-
-func (x *StreamReq) GetRead() uint64 {
-	if x != nil {
-		return x.Read
-	}
-	return 0
-}
-
-func (x *StreamReq) GetRelay() bool {
-	if x != nil {
-		return x.Relay
-	}
-	return false
-}
-
-func (x *StreamReq) GetRelayTo() string {
-	if x != nil {
-		return x.RelayTo
-	}
-	return ""
-}
-
-// StreamOpened reports the offsets at which the node continues the byte stream.
-type StreamOpened struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Received      uint64                 `protobuf:"varint,1,opt,name=received,proto3" json:"received,omitempty"` // the first byte that the node has not received, or needs again
-	Acked         uint64                 `protobuf:"varint,2,opt,name=acked,proto3" json:"acked,omitempty"`       // the first byte that the handler has not acknowledged
+// StreamInput is what a client sends about one of its streams, after a call of StreamOpenPrefix has returned the
+// stream's id. The first StreamInput of an attachment makes the owner send the stream's output there. Each repeats the
+// client's state, and may carry one message.
+type StreamInput struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Stream   string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Received uint64                 `protobuf:"varint,2,opt,name=received,proto3" json:"received,omitempty"` // the number of pieces that the client has received, which the session may then drop
+	Paused   bool                   `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`     // the client's application is behind, so the owner must send no further pieces
+	Number   uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`     // of the message, from 1; 0: the frame has no message
+	Message  []byte                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`    // a StreamPiece that holds a whole message, or the end of the client's messages
+	// If leave is set, the client needs nothing more of the stream. An open stream then closes as cancelled.
+	Leave         bool   `protobuf:"varint,6,opt,name=leave,proto3" json:"leave,omitempty"`
+	Status        uint32 `protobuf:"varint,7,opt,name=status,proto3" json:"status,omitempty"` // with leave: as in StreamEnd
+	Text          string `protobuf:"bytes,8,opt,name=text,proto3" json:"text,omitempty"`      // with leave: as StreamEnd.message
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *StreamOpened) Reset() {
-	*x = StreamOpened{}
+func (x *StreamInput) Reset() {
+	*x = StreamInput{}
 	mi := &file_wire_client_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *StreamOpened) String() string {
+func (x *StreamInput) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*StreamOpened) ProtoMessage() {}
+func (*StreamInput) ProtoMessage() {}
 
-func (x *StreamOpened) ProtoReflect() protoreflect.Message {
+func (x *StreamInput) ProtoReflect() protoreflect.Message {
 	mi := &file_wire_client_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2819,222 +2624,90 @@ func (x *StreamOpened) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *StreamOpened) GetReceived() uint64 {
+func (x *StreamInput) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *StreamInput) GetReceived() uint64 {
 	if x != nil {
 		return x.Received
 	}
 	return 0
 }
 
-func (x *StreamOpened) GetAcked() uint64 {
+func (x *StreamInput) GetPaused() bool {
 	if x != nil {
-		return x.Acked
-	}
-	return 0
-}
-
-// StreamData is a chunk at an offset. fin marks the last chunk. From the node, fin
-// means that the handler has returned, and code and message are its result.
-type StreamData struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Offset        uint64                 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	Payload       []byte                 `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
-	Fin           bool                   `protobuf:"varint,3,opt,name=fin,proto3" json:"fin,omitempty"`
-	Code          Code                   `protobuf:"varint,4,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
-	Message       string                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamData) Reset() {
-	*x = StreamData{}
-	mi := &file_wire_client_proto_msgTypes[28]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamData) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamData) ProtoMessage() {}
-
-func (x *StreamData) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[28]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *StreamData) GetOffset() uint64 {
-	if x != nil {
-		return x.Offset
-	}
-	return 0
-}
-
-func (x *StreamData) GetPayload() []byte {
-	if x != nil {
-		return x.Payload
-	}
-	return nil
-}
-
-func (x *StreamData) GetFin() bool {
-	if x != nil {
-		return x.Fin
+		return x.Paused
 	}
 	return false
 }
 
-func (x *StreamData) GetCode() Code {
-	if x != nil {
-		return x.Code
-	}
-	return Code_OK
-}
-
-func (x *StreamData) GetMessage() string {
-	if x != nil {
-		return x.Message
-	}
-	return ""
-}
-
-// StreamAck lets the other side discard the bytes before offset and send up to one
-// window beyond it. done means that the client has received the node's fin.
-type StreamAck struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Offset        uint64                 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	Done          bool                   `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamAck) Reset() {
-	*x = StreamAck{}
-	mi := &file_wire_client_proto_msgTypes[29]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamAck) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamAck) ProtoMessage() {}
-
-func (x *StreamAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[29]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *StreamAck) GetOffset() uint64 {
-	if x != nil {
-		return x.Offset
-	}
-	return 0
-}
-
-func (x *StreamAck) GetDone() bool {
-	if x != nil {
-		return x.Done
-	}
-	return false
-}
-
-// StreamCommit requests that the client call StreamCommitMethod with this message as
-// the payload. A stream handler changes the session's state this way, because only
-// requests that a client has numbered are applied exactly once.
-type StreamCommit struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Stream        uint64                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"` // counts the stream's commits within the epoch
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamCommit) Reset() {
-	*x = StreamCommit{}
-	mi := &file_wire_client_proto_msgTypes[30]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamCommit) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamCommit) ProtoMessage() {}
-
-func (x *StreamCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[30]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *StreamCommit) GetStream() uint64 {
-	if x != nil {
-		return x.Stream
-	}
-	return 0
-}
-
-func (x *StreamCommit) GetEpoch() uint64 {
-	if x != nil {
-		return x.Epoch
-	}
-	return 0
-}
-
-func (x *StreamCommit) GetNumber() uint64 {
+func (x *StreamInput) GetNumber() uint64 {
 	if x != nil {
 		return x.Number
 	}
 	return 0
 }
 
-// StreamCancel cancels the byte stream from the client's side.
-type StreamCancel struct {
+func (x *StreamInput) GetMessage() []byte {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *StreamInput) GetLeave() bool {
+	if x != nil {
+		return x.Leave
+	}
+	return false
+}
+
+func (x *StreamInput) GetStatus() uint32 {
+	if x != nil {
+		return x.Status
+	}
+	return 0
+}
+
+func (x *StreamInput) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+// StreamOutput is the committed progress of a stream since the owner's last StreamOutput on this attachment.
+type StreamOutput struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stream        string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Taken         uint64                 `protobuf:"varint,2,opt,name=taken,proto3" json:"taken,omitempty"`       // the number of the client's messages that have taken effect
+	First         uint64                 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`       // the number of the first piece in this frame, from 1
+	Pieces        [][]byte               `protobuf:"bytes,4,rep,name=pieces,proto3" json:"pieces,omitempty"`      // each a StreamPiece
+	End           *StreamEnd             `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`            // set if the stream has closed, and no piece follows this frame
+	Released      bool                   `protobuf:"varint,6,opt,name=released,proto3" json:"released,omitempty"` // the session keeps nothing more for the client, which may forget the stream; end is set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *StreamCancel) Reset() {
-	*x = StreamCancel{}
-	mi := &file_wire_client_proto_msgTypes[31]
+func (x *StreamOutput) Reset() {
+	*x = StreamOutput{}
+	mi := &file_wire_client_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *StreamCancel) String() string {
+func (x *StreamOutput) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*StreamCancel) ProtoMessage() {}
+func (*StreamOutput) ProtoMessage() {}
 
-func (x *StreamCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[31]
+func (x *StreamOutput) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,6 +2716,48 @@ func (x *StreamCancel) ProtoReflect() protoreflect.Message {
 		return ms
 	}
 	return mi.MessageOf(x)
+}
+
+func (x *StreamOutput) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *StreamOutput) GetTaken() uint64 {
+	if x != nil {
+		return x.Taken
+	}
+	return 0
+}
+
+func (x *StreamOutput) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *StreamOutput) GetPieces() [][]byte {
+	if x != nil {
+		return x.Pieces
+	}
+	return nil
+}
+
+func (x *StreamOutput) GetEnd() *StreamEnd {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+func (x *StreamOutput) GetReleased() bool {
+	if x != nil {
+		return x.Released
+	}
+	return false
 }
 
 // Standing is the response to a standby AttachReq, and names the current owner. When
@@ -3058,7 +2773,7 @@ type Standing struct {
 
 func (x *Standing) Reset() {
 	*x = Standing{}
-	mi := &file_wire_client_proto_msgTypes[32]
+	mi := &file_wire_client_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3070,7 +2785,7 @@ func (x *Standing) String() string {
 func (*Standing) ProtoMessage() {}
 
 func (x *Standing) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[32]
+	mi := &file_wire_client_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3108,7 +2823,7 @@ type Successor struct {
 
 func (x *Successor) Reset() {
 	*x = Successor{}
-	mi := &file_wire_client_proto_msgTypes[33]
+	mi := &file_wire_client_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3120,7 +2835,7 @@ func (x *Successor) String() string {
 func (*Successor) ProtoMessage() {}
 
 func (x *Successor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[33]
+	mi := &file_wire_client_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3169,7 +2884,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_wire_client_proto_msgTypes[34]
+	mi := &file_wire_client_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +2896,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[34]
+	mi := &file_wire_client_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +2959,7 @@ type SignalsWanted struct {
 
 func (x *SignalsWanted) Reset() {
 	*x = SignalsWanted{}
-	mi := &file_wire_client_proto_msgTypes[35]
+	mi := &file_wire_client_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3256,7 +2971,7 @@ func (x *SignalsWanted) String() string {
 func (*SignalsWanted) ProtoMessage() {}
 
 func (x *SignalsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[35]
+	mi := &file_wire_client_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3002,7 @@ type Signals struct {
 
 func (x *Signals) Reset() {
 	*x = Signals{}
-	mi := &file_wire_client_proto_msgTypes[36]
+	mi := &file_wire_client_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3014,7 @@ func (x *Signals) String() string {
 func (*Signals) ProtoMessage() {}
 
 func (x *Signals) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[36]
+	mi := &file_wire_client_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3342,7 +3057,7 @@ var File_wire_client_proto protoreflect.FileDescriptor
 
 const file_wire_client_proto_rawDesc = "" +
 	"\n" +
-	"\x11wire/client.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"\xc4\x06\n" +
+	"\x11wire/client.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"\xce\x05\n" +
 	"\vClientFrame\x12,\n" +
 	"\x05hello\x18\x01 \x01(\v2\x14.baton.wire.v1.HelloH\x00R\x05hello\x12,\n" +
 	"\x04open\x18\x02 \x01(\v2\x16.baton.wire.v1.OpenReqH\x00R\x04open\x122\n" +
@@ -3352,16 +3067,12 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bpush_ack\x18\x06 \x01(\v2\x16.baton.wire.v1.PushAckH\x00R\apushAck\x12/\n" +
 	"\x05close\x18\a \x01(\v2\x17.baton.wire.v1.CloseReqH\x00R\x05close\x122\n" +
 	"\x06detach\x18\b \x01(\v2\x18.baton.wire.v1.DetachReqH\x00R\x06detach\x122\n" +
-	"\aconfirm\x18\t \x01(\v2\x16.baton.wire.v1.ConfirmH\x00R\aconfirm\x122\n" +
-	"\x06stream\x18\x14 \x01(\v2\x18.baton.wire.v1.StreamReqH\x00R\x06stream\x12<\n" +
-	"\vstream_data\x18\x15 \x01(\v2\x19.baton.wire.v1.StreamDataH\x00R\n" +
-	"streamData\x129\n" +
-	"\n" +
-	"stream_ack\x18\x16 \x01(\v2\x18.baton.wire.v1.StreamAckH\x00R\tstreamAck\x12B\n" +
-	"\rstream_cancel\x18\x17 \x01(\v2\x1b.baton.wire.v1.StreamCancelH\x00R\fstreamCancel\x12/\n" +
+	"\aconfirm\x18\t \x01(\v2\x16.baton.wire.v1.ConfirmH\x00R\aconfirm\x12/\n" +
 	"\x06signal\x18\x0e \x01(\v2\x15.baton.wire.v1.SignalH\x00R\x06signal\x12E\n" +
-	"\x0esignals_wanted\x18\x0f \x01(\v2\x1c.baton.wire.v1.SignalsWantedH\x00R\rsignalsWantedB\x06\n" +
-	"\x04kind\"\x98\b\n" +
+	"\x0esignals_wanted\x18\x0f \x01(\v2\x1c.baton.wire.v1.SignalsWantedH\x00R\rsignalsWanted\x122\n" +
+	"\x06stream\x18\x14 \x01(\v2\x18.baton.wire.v1.StreamReqH\x00R\x06stream\x12?\n" +
+	"\fstream_input\x18\x18 \x01(\v2\x1a.baton.wire.v1.StreamInputH\x00R\vstreamInputB\x06\n" +
+	"\x04kindJ\x04\b\x15\x10\x18\"\xe1\x06\n" +
 	"\vServerFrame\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.baton.wire.v1.HelloOKH\x00R\x05hello\x125\n" +
 	"\battached\x18\x02 \x01(\v2\x17.baton.wire.v1.AttachedH\x00R\battached\x125\n" +
@@ -3376,17 +3087,12 @@ const file_wire_client_proto_rawDesc = "" +
 	" \x01(\v2\x16.baton.wire.v1.BouncedH\x00R\abounced\x12&\n" +
 	"\x03bye\x18\v \x01(\v2\x12.baton.wire.v1.ByeH\x00R\x03bye\x129\n" +
 	"\n" +
-	"ack_wanted\x18\x1e \x01(\v2\x18.baton.wire.v1.AckWantedH\x00R\tackWanted\x12B\n" +
-	"\rstream_opened\x18\x14 \x01(\v2\x1b.baton.wire.v1.StreamOpenedH\x00R\fstreamOpened\x12<\n" +
-	"\vstream_data\x18\x15 \x01(\v2\x19.baton.wire.v1.StreamDataH\x00R\n" +
-	"streamData\x129\n" +
-	"\n" +
-	"stream_ack\x18\x16 \x01(\v2\x18.baton.wire.v1.StreamAckH\x00R\tstreamAck\x125\n" +
+	"ack_wanted\x18\x1e \x01(\v2\x18.baton.wire.v1.AckWantedH\x00R\tackWanted\x125\n" +
 	"\bstanding\x18! \x01(\v2\x17.baton.wire.v1.StandingH\x00R\bstanding\x128\n" +
-	"\tsuccessor\x18\" \x01(\v2\x18.baton.wire.v1.SuccessorH\x00R\tsuccessor\x12B\n" +
-	"\rstream_commit\x18\x17 \x01(\v2\x1b.baton.wire.v1.StreamCommitH\x00R\fstreamCommit\x122\n" +
-	"\asignals\x18\x0f \x01(\v2\x16.baton.wire.v1.SignalsH\x00R\asignalsB\x06\n" +
-	"\x04kind\"@\n" +
+	"\tsuccessor\x18\" \x01(\v2\x18.baton.wire.v1.SuccessorH\x00R\tsuccessor\x122\n" +
+	"\asignals\x18\x0f \x01(\v2\x16.baton.wire.v1.SignalsH\x00R\asignals\x12B\n" +
+	"\rstream_output\x18\x18 \x01(\v2\x1b.baton.wire.v1.StreamOutputH\x00R\fstreamOutputB\x06\n" +
+	"\x04kindJ\x04\b\x14\x10\x18\"@\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -3501,7 +3207,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xaa\x05\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x8d\x05\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3516,8 +3222,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\n" +
 	" \x01(\fR\tclusterId\x12\x10\n" +
-	"\x03gap\x18\v \x01(\bR\x03gap\x12!\n" +
-	"\fstream_token\x18\x14 \x01(\fR\vstreamToken\x12\x1d\n" +
+	"\x03gap\x18\v \x01(\bR\x03gap\x12\x1d\n" +
 	"\n" +
 	"push_first\x18\x15 \x01(\x04R\tpushFirst\x125\n" +
 	"\tsuccessor\x18\x0f \x01(\v2\x17.baton.wire.v1.NodeInfoR\tsuccessor\x12\x1b\n" +
@@ -3530,7 +3235,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\tlast_push\x18\x1e \x01(\tR\blastPush\x12\x10\n" +
 	"\x03tab\x18) \x01(\tR\x03tab\x12\"\n" +
 	"\rstand_by_soon\x18* \x01(\bR\vstandBySoon\x12!\n" +
-	"\fidentity_tag\x18+ \x01(\tR\videntityTag\"O\n" +
+	"\fidentity_tag\x18+ \x01(\tR\videntityTagJ\x04\b\x14\x10\x15\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9c\x02\n" +
@@ -3573,42 +3278,24 @@ const file_wire_client_proto_rawDesc = "" +
 	"cluster_id\x18\x05 \x01(\fR\tclusterId\x12$\n" +
 	"\rother_session\x18\x88\x04 \x01(\tR\fotherSession\x12 \n" +
 	"\vother_nonce\x18\x89\x04 \x01(\fR\n" +
-	"otherNonce\"\xe9\x02\n" +
-	"\tStreamReq\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
-	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12\x18\n" +
-	"\asession\x18\x03 \x01(\tR\asession\x12\x1a\n" +
-	"\binstance\x18\x04 \x01(\fR\binstance\x12\x14\n" +
-	"\x05token\x18\x05 \x01(\fR\x05token\x12\x16\n" +
-	"\x06stream\x18\x06 \x01(\x04R\x06stream\x12\x16\n" +
-	"\x06method\x18\a \x01(\tR\x06method\x12\x1a\n" +
-	"\bargument\x18\b \x01(\fR\bargument\x12\x16\n" +
-	"\x06opened\x18\t \x01(\bR\x06opened\x12\x12\n" +
-	"\x04born\x18\n" +
-	" \x01(\x04R\x04born\x12\x1a\n" +
-	"\breceived\x18\v \x01(\x04R\breceived\x12\x12\n" +
-	"\x04read\x18\f \x01(\x04R\x04read\x12\x14\n" +
-	"\x05relay\x18\r \x01(\bR\x05relay\x12\x19\n" +
-	"\brelay_to\x18\x0e \x01(\tR\arelayTo\"@\n" +
-	"\fStreamOpened\x12\x1a\n" +
-	"\breceived\x18\x01 \x01(\x04R\breceived\x12\x14\n" +
-	"\x05acked\x18\x02 \x01(\x04R\x05acked\"\x93\x01\n" +
-	"\n" +
-	"StreamData\x12\x16\n" +
-	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x18\n" +
-	"\apayload\x18\x02 \x01(\fR\apayload\x12\x10\n" +
-	"\x03fin\x18\x03 \x01(\bR\x03fin\x12'\n" +
-	"\x04code\x18\x04 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
-	"\amessage\x18\x05 \x01(\tR\amessage\"7\n" +
-	"\tStreamAck\x12\x16\n" +
-	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\bR\x04done\"T\n" +
-	"\fStreamCommit\x12\x16\n" +
-	"\x06stream\x18\x01 \x01(\x04R\x06stream\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"\x0e\n" +
-	"\fStreamCancel\"O\n" +
+	"otherNonce\"\x11\n" +
+	"\tStreamReqJ\x04\b\x01\x10\x0f\"\xcd\x01\n" +
+	"\vStreamInput\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1a\n" +
+	"\breceived\x18\x02 \x01(\x04R\breceived\x12\x16\n" +
+	"\x06paused\x18\x03 \x01(\bR\x06paused\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x18\n" +
+	"\amessage\x18\x05 \x01(\fR\amessage\x12\x14\n" +
+	"\x05leave\x18\x06 \x01(\bR\x05leave\x12\x16\n" +
+	"\x06status\x18\a \x01(\rR\x06status\x12\x12\n" +
+	"\x04text\x18\b \x01(\tR\x04text\"\xb2\x01\n" +
+	"\fStreamOutput\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x14\n" +
+	"\x05taken\x18\x02 \x01(\x04R\x05taken\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x16\n" +
+	"\x06pieces\x18\x04 \x03(\fR\x06pieces\x12*\n" +
+	"\x03end\x18\x05 \x01(\v2\x18.baton.wire.v1.StreamEndR\x03end\x12\x1a\n" +
+	"\breleased\x18\x06 \x01(\bR\breleased\"O\n" +
 	"\bStanding\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"y\n" +
@@ -3639,7 +3326,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x13PERMISSION_INTERNAL\x10\x04B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_client_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_wire_client_proto_goTypes = []any{
 	(Permission)(0),       // 0: baton.wire.v1.Permission
 	(*ClientFrame)(nil),   // 1: baton.wire.v1.ClientFrame
@@ -3669,17 +3356,15 @@ var file_wire_client_proto_goTypes = []any{
 	(*Bounced)(nil),       // 25: baton.wire.v1.Bounced
 	(*Bye)(nil),           // 26: baton.wire.v1.Bye
 	(*StreamReq)(nil),     // 27: baton.wire.v1.StreamReq
-	(*StreamOpened)(nil),  // 28: baton.wire.v1.StreamOpened
-	(*StreamData)(nil),    // 29: baton.wire.v1.StreamData
-	(*StreamAck)(nil),     // 30: baton.wire.v1.StreamAck
-	(*StreamCommit)(nil),  // 31: baton.wire.v1.StreamCommit
-	(*StreamCancel)(nil),  // 32: baton.wire.v1.StreamCancel
-	(*Standing)(nil),      // 33: baton.wire.v1.Standing
-	(*Successor)(nil),     // 34: baton.wire.v1.Successor
-	(*Signal)(nil),        // 35: baton.wire.v1.Signal
-	(*SignalsWanted)(nil), // 36: baton.wire.v1.SignalsWanted
-	(*Signals)(nil),       // 37: baton.wire.v1.Signals
-	(Code)(0),             // 38: baton.wire.v1.Code
+	(*StreamInput)(nil),   // 28: baton.wire.v1.StreamInput
+	(*StreamOutput)(nil),  // 29: baton.wire.v1.StreamOutput
+	(*Standing)(nil),      // 30: baton.wire.v1.Standing
+	(*Successor)(nil),     // 31: baton.wire.v1.Successor
+	(*Signal)(nil),        // 32: baton.wire.v1.Signal
+	(*SignalsWanted)(nil), // 33: baton.wire.v1.SignalsWanted
+	(*Signals)(nil),       // 34: baton.wire.v1.Signals
+	(Code)(0),             // 35: baton.wire.v1.Code
+	(*StreamEnd)(nil),     // 36: baton.wire.v1.StreamEnd
 }
 var file_wire_client_proto_depIdxs = []int32{
 	3,  // 0: baton.wire.v1.ClientFrame.hello:type_name -> baton.wire.v1.Hello
@@ -3691,56 +3376,51 @@ var file_wire_client_proto_depIdxs = []int32{
 	14, // 6: baton.wire.v1.ClientFrame.close:type_name -> baton.wire.v1.CloseReq
 	15, // 7: baton.wire.v1.ClientFrame.detach:type_name -> baton.wire.v1.DetachReq
 	16, // 8: baton.wire.v1.ClientFrame.confirm:type_name -> baton.wire.v1.Confirm
-	27, // 9: baton.wire.v1.ClientFrame.stream:type_name -> baton.wire.v1.StreamReq
-	29, // 10: baton.wire.v1.ClientFrame.stream_data:type_name -> baton.wire.v1.StreamData
-	30, // 11: baton.wire.v1.ClientFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
-	32, // 12: baton.wire.v1.ClientFrame.stream_cancel:type_name -> baton.wire.v1.StreamCancel
-	35, // 13: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
-	36, // 14: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
-	5,  // 15: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
-	17, // 16: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
-	18, // 17: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
-	19, // 18: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
-	20, // 19: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
-	21, // 20: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
-	22, // 21: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
-	23, // 22: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
-	24, // 23: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
-	25, // 24: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
-	26, // 25: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
-	13, // 26: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
-	28, // 27: baton.wire.v1.ServerFrame.stream_opened:type_name -> baton.wire.v1.StreamOpened
-	29, // 28: baton.wire.v1.ServerFrame.stream_data:type_name -> baton.wire.v1.StreamData
-	30, // 29: baton.wire.v1.ServerFrame.stream_ack:type_name -> baton.wire.v1.StreamAck
-	33, // 30: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
-	34, // 31: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
-	31, // 32: baton.wire.v1.ServerFrame.stream_commit:type_name -> baton.wire.v1.StreamCommit
-	37, // 33: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
-	4,  // 34: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
-	4,  // 35: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
-	8,  // 36: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
-	0,  // 37: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
-	0,  // 38: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
-	9,  // 39: baton.wire.v1.Grant.login:type_name -> baton.wire.v1.Login
-	0,  // 40: baton.wire.v1.Login.permission:type_name -> baton.wire.v1.Permission
-	4,  // 41: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
-	4,  // 42: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
-	0,  // 43: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
-	4,  // 44: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
-	38, // 45: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
-	4,  // 46: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
-	38, // 47: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
-	38, // 48: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
-	38, // 49: baton.wire.v1.StreamData.code:type_name -> baton.wire.v1.Code
-	4,  // 50: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
-	4,  // 51: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
-	38, // 52: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
-	35, // 53: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
-	54, // [54:54] is the sub-list for method output_type
-	54, // [54:54] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	32, // 9: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
+	33, // 10: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
+	27, // 11: baton.wire.v1.ClientFrame.stream:type_name -> baton.wire.v1.StreamReq
+	28, // 12: baton.wire.v1.ClientFrame.stream_input:type_name -> baton.wire.v1.StreamInput
+	5,  // 13: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
+	17, // 14: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
+	18, // 15: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
+	19, // 16: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
+	20, // 17: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
+	21, // 18: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
+	22, // 19: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
+	23, // 20: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
+	24, // 21: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
+	25, // 22: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
+	26, // 23: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
+	13, // 24: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
+	30, // 25: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
+	31, // 26: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
+	34, // 27: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
+	29, // 28: baton.wire.v1.ServerFrame.stream_output:type_name -> baton.wire.v1.StreamOutput
+	4,  // 29: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
+	4,  // 30: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
+	8,  // 31: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
+	0,  // 32: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
+	0,  // 33: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
+	9,  // 34: baton.wire.v1.Grant.login:type_name -> baton.wire.v1.Login
+	0,  // 35: baton.wire.v1.Login.permission:type_name -> baton.wire.v1.Permission
+	4,  // 36: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
+	4,  // 37: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
+	0,  // 38: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
+	4,  // 39: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
+	35, // 40: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
+	4,  // 41: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
+	35, // 42: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
+	35, // 43: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
+	36, // 44: baton.wire.v1.StreamOutput.end:type_name -> baton.wire.v1.StreamEnd
+	4,  // 45: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
+	4,  // 46: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
+	35, // 47: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
+	32, // 48: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
+	49, // [49:49] is the sub-list for method output_type
+	49, // [49:49] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_wire_client_proto_init() }
@@ -3759,12 +3439,10 @@ func file_wire_client_proto_init() {
 		(*ClientFrame_Close)(nil),
 		(*ClientFrame_Detach)(nil),
 		(*ClientFrame_Confirm)(nil),
-		(*ClientFrame_Stream)(nil),
-		(*ClientFrame_StreamData)(nil),
-		(*ClientFrame_StreamAck)(nil),
-		(*ClientFrame_StreamCancel)(nil),
 		(*ClientFrame_Signal)(nil),
 		(*ClientFrame_SignalsWanted)(nil),
+		(*ClientFrame_Stream)(nil),
+		(*ClientFrame_StreamInput)(nil),
 	}
 	file_wire_client_proto_msgTypes[1].OneofWrappers = []any{
 		(*ServerFrame_Hello)(nil),
@@ -3779,13 +3457,10 @@ func file_wire_client_proto_init() {
 		(*ServerFrame_Bounced)(nil),
 		(*ServerFrame_Bye)(nil),
 		(*ServerFrame_AckWanted)(nil),
-		(*ServerFrame_StreamOpened)(nil),
-		(*ServerFrame_StreamData)(nil),
-		(*ServerFrame_StreamAck)(nil),
 		(*ServerFrame_Standing)(nil),
 		(*ServerFrame_Successor)(nil),
-		(*ServerFrame_StreamCommit)(nil),
 		(*ServerFrame_Signals)(nil),
+		(*ServerFrame_StreamOutput)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3793,7 +3468,7 @@ func file_wire_client_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_client_proto_rawDesc), len(file_wire_client_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

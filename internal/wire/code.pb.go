@@ -118,10 +118,11 @@ const (
 	Code_JOB_NOT_DONE  Code = 184 // there are sessions left
 	Code_MOVE_REJECTED Code = 185 // by the source, the target or the application
 	Code_MOVE_DEFERRED Code = 186 // by the source, the target or the application; retry later
-	// Byte streams.
-	Code_STREAM_LOST  Code = 200 // its handler's node was lost, or the client was away for too long, or displaced
-	Code_STREAM_MOVED Code = 201 // the session was moved, and the handler cannot be resumed
-	Code_STREAM_ENDED Code = 202 // the other side has ended it: nothing more can be sent
+	// Streams.
+	Code_STREAM_LOST     Code = 200 // the client was away for too long, or the session went back to an older state
+	Code_STREAM_MOVED    Code = 201 // only from nodes of release 0.3
+	Code_STREAM_ENDED    Code = 202 // the stream has closed, or the sender has ended its messages: nothing more can be sent
+	Code_STREAM_TOO_SLOW Code = 203 // too many messages waited for the client
 	// Keys.
 	Code_KEYS_ROTATED    Code = 210 // another rotation came first
 	Code_KEY_UNKNOWN     Code = 211 // the key's generation is not, or no longer, in the keyring
@@ -272,6 +273,7 @@ var (
 		200: "STREAM_LOST",
 		201: "STREAM_MOVED",
 		202: "STREAM_ENDED",
+		203: "STREAM_TOO_SLOW",
 		210: "KEYS_ROTATED",
 		211: "KEY_UNKNOWN",
 		212: "KEYS_UNREADABLE",
@@ -405,6 +407,7 @@ var (
 		"STREAM_LOST":            200,
 		"STREAM_MOVED":           201,
 		"STREAM_ENDED":           202,
+		"STREAM_TOO_SLOW":        203,
 		"KEYS_ROTATED":           210,
 		"KEY_UNKNOWN":            211,
 		"KEYS_UNREADABLE":        212,
@@ -475,11 +478,136 @@ func (x Code) Number() protoreflect.EnumNumber {
 	return protoreflect.EnumNumber(x)
 }
 
+type StreamEnd_Reason int32
+
+const (
+	StreamEnd_REASON_DONE      StreamEnd_Reason = 0 // a handler has closed the stream without an error
+	StreamEnd_REASON_FAILED    StreamEnd_Reason = 1 // a hook has failed, or a handler has closed the stream with an error
+	StreamEnd_REASON_CANCELLED StreamEnd_Reason = 2 // the client has closed the stream
+	StreamEnd_REASON_LOST      StreamEnd_Reason = 3 // see STREAM_LOST
+	StreamEnd_REASON_TOO_SLOW  StreamEnd_Reason = 4 // see STREAM_TOO_SLOW
+)
+
+// Enum value maps for StreamEnd_Reason.
+var (
+	StreamEnd_Reason_name = map[int32]string{
+		0: "REASON_DONE",
+		1: "REASON_FAILED",
+		2: "REASON_CANCELLED",
+		3: "REASON_LOST",
+		4: "REASON_TOO_SLOW",
+	}
+	StreamEnd_Reason_value = map[string]int32{
+		"REASON_DONE":      0,
+		"REASON_FAILED":    1,
+		"REASON_CANCELLED": 2,
+		"REASON_LOST":      3,
+		"REASON_TOO_SLOW":  4,
+	}
+)
+
+func (x StreamEnd_Reason) Enum() *StreamEnd_Reason {
+	p := new(StreamEnd_Reason)
+	*p = x
+	return p
+}
+
+func (x StreamEnd_Reason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (StreamEnd_Reason) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_code_proto_enumTypes[1].Descriptor()
+}
+
+func (StreamEnd_Reason) Type() protoreflect.EnumType {
+	return &file_wire_code_proto_enumTypes[1]
+}
+
+func (x StreamEnd_Reason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// StreamEnd says how a stream has closed.
+type StreamEnd struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reason        StreamEnd_Reason       `protobuf:"varint,1,opt,name=reason,proto3,enum=baton.wire.v1.StreamEnd_Reason" json:"reason,omitempty"`
+	Code          Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"` // of the error that the client gets; OK if and only if the reason is done
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Status        uint32                 `protobuf:"varint,4,opt,name=status,proto3" json:"status,omitempty"` // the close code for a WebSocket (RFC 6455, section 7.4) that the closing side has chosen, or 0
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamEnd) Reset() {
+	*x = StreamEnd{}
+	mi := &file_wire_code_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamEnd) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamEnd) ProtoMessage() {}
+
+func (x *StreamEnd) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_code_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *StreamEnd) GetReason() StreamEnd_Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return StreamEnd_REASON_DONE
+}
+
+func (x *StreamEnd) GetCode() Code {
+	if x != nil {
+		return x.Code
+	}
+	return Code_OK
+}
+
+func (x *StreamEnd) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *StreamEnd) GetStatus() uint32 {
+	if x != nil {
+		return x.Status
+	}
+	return 0
+}
+
 var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xfc\x13\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1\"\x89\x02\n" +
+	"\tStreamEnd\x127\n" +
+	"\x06reason\x18\x01 \x01(\x0e2\x1f.baton.wire.v1.StreamEnd.ReasonR\x06reason\x12'\n" +
+	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12\x16\n" +
+	"\x06status\x18\x04 \x01(\rR\x06status\"h\n" +
+	"\x06Reason\x12\x0f\n" +
+	"\vREASON_DONE\x10\x00\x12\x11\n" +
+	"\rREASON_FAILED\x10\x01\x12\x14\n" +
+	"\x10REASON_CANCELLED\x10\x02\x12\x0f\n" +
+	"\vREASON_LOST\x10\x03\x12\x13\n" +
+	"\x0fREASON_TOO_SLOW\x10\x04*\x92\x14\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -575,7 +703,8 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rMOVE_DEFERRED\x10\xba\x01\x12\x10\n" +
 	"\vSTREAM_LOST\x10\xc8\x01\x12\x11\n" +
 	"\fSTREAM_MOVED\x10\xc9\x01\x12\x11\n" +
-	"\fSTREAM_ENDED\x10\xca\x01\x12\x11\n" +
+	"\fSTREAM_ENDED\x10\xca\x01\x12\x14\n" +
+	"\x0fSTREAM_TOO_SLOW\x10\xcb\x01\x12\x11\n" +
 	"\fKEYS_ROTATED\x10\xd2\x01\x12\x10\n" +
 	"\vKEY_UNKNOWN\x10\xd3\x01\x12\x14\n" +
 	"\x0fKEYS_UNREADABLE\x10\xd4\x01\x12\x11\n" +
@@ -626,16 +755,21 @@ const file_wire_code_proto_rawDesc = "" +
 	"\fUNKNOWN_CELL\x10\xf5\x03\x12\x12\n" +
 	"\rHANDOFF_ENDED\x10\xf6\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
-var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_wire_code_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_wire_code_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
 var file_wire_code_proto_goTypes = []any{
-	(Code)(0), // 0: baton.wire.v1.Code
+	(Code)(0),             // 0: baton.wire.v1.Code
+	(StreamEnd_Reason)(0), // 1: baton.wire.v1.StreamEnd.Reason
+	(*StreamEnd)(nil),     // 2: baton.wire.v1.StreamEnd
 }
 var file_wire_code_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	1, // 0: baton.wire.v1.StreamEnd.reason:type_name -> baton.wire.v1.StreamEnd.Reason
+	0, // 1: baton.wire.v1.StreamEnd.code:type_name -> baton.wire.v1.Code
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_wire_code_proto_init() }
@@ -648,14 +782,15 @@ func file_wire_code_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_code_proto_rawDesc), len(file_wire_code_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   0,
+			NumEnums:      2,
+			NumMessages:   1,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_wire_code_proto_goTypes,
 		DependencyIndexes: file_wire_code_proto_depIdxs,
 		EnumInfos:         file_wire_code_proto_enumTypes,
+		MessageInfos:      file_wire_code_proto_msgTypes,
 	}.Build()
 	File_wire_code_proto = out.File
 	file_wire_code_proto_goTypes = nil

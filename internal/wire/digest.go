@@ -54,6 +54,9 @@ func Digest(w *Write) uint64 {
 	for _, c := range w.GetCollections() {
 		writeCollectionChange(d, c)
 	}
+	for _, value := range w.GetSharedValues() {
+		writeBytes(d, value)
+	}
 	r := w.GetReply()
 	writeUint(d, uint64(r.GetCode()))
 	writeString(d, r.GetMessage())
@@ -71,6 +74,9 @@ func writeCollectionChange(d *xxhash.Digest, c *CollectionChange) {
 		writeBytes(d, item.GetValue())
 		writeBool(d, item.GetDelete())
 		if n := item.GetPush(); n != 0 {
+			writeUint(d, uint64(n))
+		}
+		if n := item.GetShared(); n != 0 {
 			writeUint(d, uint64(n))
 		}
 	}

@@ -56,6 +56,9 @@ var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.SetBackupPolicy.maker":      BackupMakersLevel,
 	"baton.wire.v1.SetLimits.tuning":           TuningLevel,
 	"baton.wire.v1.SetLimits.first_tuning":     TuningLevel,
+	"baton.wire.v1.TimerState.stream":          StreamLevel,
+	"baton.wire.v1.ItemChange.shared":          StreamLevel,
+	"baton.wire.v1.Write.shared_values":        StreamLevel,
 	"baton.wire.v1.Settings.tuning":            TuningLevel,
 }
 

@@ -204,31 +204,12 @@ func CheckSessionID(id string) error {
 	return nil
 }
 
-// Limits of byte streams. Package bytestream has further limits.
 const (
-	// StreamsPerSessionMax bounds a session's byte streams, and so the stream data that
-	// a move must transfer.
-	StreamsPerSessionMax = 16
-	// StreamsPerMemberMax bounds the byte streams of one user in a shared session.
-	StreamsPerMemberMax = StreamsPerSessionMax / 4
-	// StreamTokenBytes is the size of the token that ties a byte stream to an
-	// attachment.
-	StreamTokenBytes = 16
-	// StreamArgumentBytesMax bounds the argument that opens a byte stream, and
-	// StreamCookieBytesMax the cookie from which its handler resumes after a move.
-	// Every move transfers both, so larger data belongs in the stream or in the
-	// session's state.
-	StreamArgumentBytesMax = 4 << 10
-	StreamCookieBytesMax   = 4 << 10
 	// TraceparentBytes is the length of a traceparent in the log.
 	TraceparentBytes = 55
 	// MethodBytesMax bounds a method's name.
 	MethodBytesMax = 256
 )
-
-// StreamCommitMethod is the method that a client library calls when it receives a
-// StreamCommit frame. Applications cannot register it.
-const StreamCommitMethod = "baton.stream.commit"
 
 // PushMethod is the method that a node calls to push a message to a session. Clients
 // cannot call it.
@@ -259,7 +240,8 @@ const ResolveMethod = "baton.failure.resolve"
 // IsReservedMethod reports whether a method name is reserved for Baton. Applications can
 // neither register nor call such a method.
 func IsReservedMethod(name string) bool {
-	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod || name == ResolveMethod ||
+	return strings.HasPrefix(name, StreamOpenPrefix) || name == PushMethod || name == AckMethod || name == TaskReportMethod ||
+		name == ResolveMethod ||
 		name == ReadMethod ||
 		name == RoomCallMethod ||
 		name == TaskCallMethod

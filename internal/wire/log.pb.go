@@ -74,10 +74,12 @@ func (x WorkerState) Number() protoreflect.EnumNumber {
 type TimerKind int32
 
 const (
-	TimerKind_TIMER_KIND_ALARM     TimerKind = 0 // the alarm handler of the node runs
-	TimerKind_TIMER_KIND_APP_ALARM TimerKind = 1 // the alarm handler of an app runs
-	TimerKind_TIMER_KIND_TASK      TimerKind = 2 // the task's next attempt begins, or its result handler runs
-	TimerKind_TIMER_KIND_RETURNED  TimerKind = 3 // nothing: the timer only keeps a returned message for an operator
+	TimerKind_TIMER_KIND_ALARM      TimerKind = 0 // the alarm handler of the node runs
+	TimerKind_TIMER_KIND_APP_ALARM  TimerKind = 1 // the alarm handler of an app runs
+	TimerKind_TIMER_KIND_TASK       TimerKind = 2 // the task's next attempt begins, or its result handler runs
+	TimerKind_TIMER_KIND_RETURNED   TimerKind = 3 // nothing: the timer only keeps a returned message for an operator
+	TimerKind_TIMER_KIND_STREAM     TimerKind = 4 // once the stream has closed, its close hook runs in the node
+	TimerKind_TIMER_KIND_APP_STREAM TimerKind = 5 // likewise, in an app
 )
 
 // Enum value maps for TimerKind.
@@ -87,12 +89,16 @@ var (
 		1: "TIMER_KIND_APP_ALARM",
 		2: "TIMER_KIND_TASK",
 		3: "TIMER_KIND_RETURNED",
+		4: "TIMER_KIND_STREAM",
+		5: "TIMER_KIND_APP_STREAM",
 	}
 	TimerKind_value = map[string]int32{
-		"TIMER_KIND_ALARM":     0,
-		"TIMER_KIND_APP_ALARM": 1,
-		"TIMER_KIND_TASK":      2,
-		"TIMER_KIND_RETURNED":  3,
+		"TIMER_KIND_ALARM":      0,
+		"TIMER_KIND_APP_ALARM":  1,
+		"TIMER_KIND_TASK":       2,
+		"TIMER_KIND_RETURNED":   3,
+		"TIMER_KIND_STREAM":     4,
+		"TIMER_KIND_APP_STREAM": 5,
 	}
 )
 
@@ -3817,7 +3823,10 @@ type ItemChange struct {
 	Replaced *Replaced              `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"` // absent if there is no item with the key
 	// If push is not 0, the value is that of this push of the Write, counted from 1, without its topic. So the output of a
 	// task is in the log once. See Write.ResolvedCollections.
-	Push          uint32 `protobuf:"varint,5,opt,name=push,proto3" json:"push,omitempty"`
+	Push uint32 `protobuf:"varint,5,opt,name=push,proto3" json:"push,omitempty"`
+	// If shared is not 0, the value is this one of Write.shared_values, counted from 1. So a message for many streams is
+	// in the log once.
+	Shared        uint32 `protobuf:"varint,6,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3878,6 +3887,13 @@ func (x *ItemChange) GetReplaced() *Replaced {
 func (x *ItemChange) GetPush() uint32 {
 	if x != nil {
 		return x.Push
+	}
+	return 0
+}
+
+func (x *ItemChange) GetShared() uint32 {
+	if x != nil {
+		return x.Shared
 	}
 	return 0
 }
@@ -4252,19 +4268,20 @@ type Write struct {
 	// Every Write names the state that its handler saw, and is refused with SEQ_MISMATCH on any other state (R1). That is
 	// the state with the change position seen or, if follows is set, the state that the preceding command of the
 	// entry has produced.
-	Seen        uint64              `protobuf:"varint,13,opt,name=seen,proto3" json:"seen,omitempty"`
-	Follows     bool                `protobuf:"varint,14,opt,name=follows,proto3" json:"follows,omitempty"`
-	Digest      uint64              `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"` // of the effects and the reply; see Digest
-	Reply       *Reply              `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`    // only for a client or a node
-	Expel       []string            `protobuf:"bytes,36,rep,name=expel,proto3" json:"expel,omitempty"`    // identities whose logins must be authorized again
-	Changes     []*Change           `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
-	Pushes      [][]byte            `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
-	Recipients  []string            `protobuf:"bytes,31,rep,name=recipients,proto3" json:"recipients,omitempty"` // as in Push, one for each push; empty if no push is private
-	Timers      []*TimerChange      `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
-	Sends       []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload, traceparent and open
-	Members     []*MemberChange     `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
-	Close       bool                `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"`            // sets SessionRow.closing
-	Collections []*CollectionChange `protobuf:"bytes,30,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name
+	Seen         uint64              `protobuf:"varint,13,opt,name=seen,proto3" json:"seen,omitempty"`
+	Follows      bool                `protobuf:"varint,14,opt,name=follows,proto3" json:"follows,omitempty"`
+	Digest       uint64              `protobuf:"varint,12,opt,name=digest,proto3" json:"digest,omitempty"` // of the effects and the reply; see Digest
+	Reply        *Reply              `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`    // only for a client or a node
+	Expel        []string            `protobuf:"bytes,36,rep,name=expel,proto3" json:"expel,omitempty"`    // identities whose logins must be authorized again
+	Changes      []*Change           `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
+	Pushes       [][]byte            `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
+	Recipients   []string            `protobuf:"bytes,31,rep,name=recipients,proto3" json:"recipients,omitempty"` // as in Push, one for each push; empty if no push is private
+	Timers       []*TimerChange      `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
+	Sends        []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload, traceparent and open
+	Members      []*MemberChange     `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
+	Close        bool                `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"`                                  // sets SessionRow.closing
+	Collections  []*CollectionChange `protobuf:"bytes,30,rep,name=collections,proto3" json:"collections,omitempty"`                       // sorted by name
+	SharedValues [][]byte            `protobuf:"bytes,38,rep,name=shared_values,json=sharedValues,proto3" json:"shared_values,omitempty"` // see ItemChange.shared
 	// no_room is set if the leader has removed the Write's effects, because the disks have no room for them. The Write
 	// is then refused with BUDGET_EXCEEDED, unless it is a duplicate.
 	NoRoom        bool `protobuf:"varint,37,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`
@@ -4457,6 +4474,13 @@ func (x *Write) GetClose() bool {
 func (x *Write) GetCollections() []*CollectionChange {
 	if x != nil {
 		return x.Collections
+	}
+	return nil
+}
+
+func (x *Write) GetSharedValues() [][]byte {
+	if x != nil {
+		return x.SharedValues
 	}
 	return nil
 }
@@ -5167,7 +5191,7 @@ type TimerID struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          TimerKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=baton.wire.v1.TimerKind" json:"kind,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Key           string                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // of a task, or of an app's alarm
+	Key           string                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // of a task, or of an app's alarm; the id of a stream
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5223,7 +5247,7 @@ type Timer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            *TimerID               `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	DueUs         uint64                 `protobuf:"varint,2,opt,name=due_us,json=dueUs,proto3" json:"due_us,omitempty"` // log time
-	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`           // of an alarm or a returned message; the input of a task
+	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`           // of an alarm or a returned message; the input of a task; the data of a stream
 	Set           uint64                 `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"`                  // position of the Write that set it
 	State         *TimerState            `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	Attempt       *Attempt               `protobuf:"bytes,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -5500,8 +5524,9 @@ type TimerState struct {
 	ScheduledUs uint64                 `protobuf:"varint,4,opt,name=scheduled_us,json=scheduledUs,proto3" json:"scheduled_us,omitempty"` // log time for which a recurring alarm was due, while it is retried
 	// cause is a random number from which the idempotency keys of the timer's handlers derive. Retries
 	// keep it. Each occurrence of a recurring alarm has its own.
-	Cause uint64       `protobuf:"varint,5,opt,name=cause,proto3" json:"cause,omitempty"`
-	Kept  *KeptFailure `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
+	Cause  uint64        `protobuf:"varint,5,opt,name=cause,proto3" json:"cause,omitempty"`
+	Kept   *KeptFailure  `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
+	Stream *StreamRecord `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The remaining fields belong to tasks.
 	Attempts          uint32      `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
 	Checkpoint        []byte      `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
@@ -5580,6 +5605,13 @@ func (x *TimerState) GetKept() *KeptFailure {
 	return nil
 }
 
+func (x *TimerState) GetStream() *StreamRecord {
+	if x != nil {
+		return x.Stream
+	}
+	return nil
+}
+
 func (x *TimerState) GetAttempts() uint32 {
 	if x != nil {
 		return x.Attempts
@@ -5622,6 +5654,136 @@ func (x *TimerState) GetLosses() *TaskLosses {
 	return nil
 }
 
+// StreamRecord is the state of a stream. The messages for its client are in the list StreamList(id).
+type StreamRecord struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Tab      string                 `protobuf:"bytes,1,opt,name=tab,proto3" json:"tab,omitempty"` // the TabID of the client
+	Identity string                 `protobuf:"bytes,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	// The session's Life when the stream was opened.
+	FirstEpoch uint64 `protobuf:"varint,3,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	Recovery   uint32 `protobuf:"varint,4,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Taken      uint64 `protobuf:"varint,5,opt,name=taken,proto3" json:"taken,omitempty"`                             // the client's messages that have taken effect, including the end of its messages
+	InputEnded bool   `protobuf:"varint,6,opt,name=input_ended,json=inputEnded,proto3" json:"input_ended,omitempty"` // the client has ended its messages
+	Continued  uint64 `protobuf:"varint,7,opt,name=continued,proto3" json:"continued,omitempty"`                     // the pieces in the list, also the trimmed ones, that do not end a message
+	Unfinished bool   `protobuf:"varint,12,opt,name=unfinished,proto3" json:"unfinished,omitempty"`                  // the last piece does not end its message
+	// The remaining fields are set when the stream closes, or later. The timer is removed when both flags are set.
+	End           *StreamEnd `protobuf:"bytes,8,opt,name=end,proto3" json:"end,omitempty"`
+	Sent          uint64     `protobuf:"varint,9,opt,name=sent,proto3" json:"sent,omitempty"`                       // the number of messages for the client
+	Released      bool       `protobuf:"varint,10,opt,name=released,proto3" json:"released,omitempty"`              // the client needs nothing more, and the list is deleted
+	HookRan       bool       `protobuf:"varint,11,opt,name=hook_ran,json=hookRan,proto3" json:"hook_ran,omitempty"` // the close hook has taken effect
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamRecord) Reset() {
+	*x = StreamRecord{}
+	mi := &file_wire_log_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamRecord) ProtoMessage() {}
+
+func (x *StreamRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *StreamRecord) GetTab() string {
+	if x != nil {
+		return x.Tab
+	}
+	return ""
+}
+
+func (x *StreamRecord) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *StreamRecord) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *StreamRecord) GetRecovery() uint32 {
+	if x != nil {
+		return x.Recovery
+	}
+	return 0
+}
+
+func (x *StreamRecord) GetTaken() uint64 {
+	if x != nil {
+		return x.Taken
+	}
+	return 0
+}
+
+func (x *StreamRecord) GetInputEnded() bool {
+	if x != nil {
+		return x.InputEnded
+	}
+	return false
+}
+
+func (x *StreamRecord) GetContinued() uint64 {
+	if x != nil {
+		return x.Continued
+	}
+	return 0
+}
+
+func (x *StreamRecord) GetUnfinished() bool {
+	if x != nil {
+		return x.Unfinished
+	}
+	return false
+}
+
+func (x *StreamRecord) GetEnd() *StreamEnd {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+func (x *StreamRecord) GetSent() uint64 {
+	if x != nil {
+		return x.Sent
+	}
+	return 0
+}
+
+func (x *StreamRecord) GetReleased() bool {
+	if x != nil {
+		return x.Released
+	}
+	return false
+}
+
+func (x *StreamRecord) GetHookRan() bool {
+	if x != nil {
+		return x.HookRan
+	}
+	return false
+}
+
 // TaskLosses describes the attempts of a task whose app was lost; see internal/worker/app/losses.go.
 type TaskLosses struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5635,7 +5797,7 @@ type TaskLosses struct {
 
 func (x *TaskLosses) Reset() {
 	*x = TaskLosses{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5647,7 +5809,7 @@ func (x *TaskLosses) String() string {
 func (*TaskLosses) ProtoMessage() {}
 
 func (x *TaskLosses) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5702,7 +5864,7 @@ type KeptFailure struct {
 
 func (x *KeptFailure) Reset() {
 	*x = KeptFailure{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5714,7 +5876,7 @@ func (x *KeptFailure) String() string {
 func (*KeptFailure) ProtoMessage() {}
 
 func (x *KeptFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5779,7 +5941,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5791,7 +5953,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5835,13 +5997,14 @@ type TaskReport struct {
 	RetryUs           uint64                 `protobuf:"varint,7,opt,name=retry_us,json=retryUs,proto3" json:"retry_us,omitempty"` // if not 0, result is an error, and the next attempt begins after this delay
 	Losses            *TaskLosses            `protobuf:"bytes,8,opt,name=losses,proto3" json:"losses,omitempty"`                   // if set, replaces those of the timer
 	Postponed         bool                   `protobuf:"varint,9,opt,name=postponed,proto3" json:"postponed,omitempty"`            // with retry_us: the task's function has not begun, so the next attempt has the same number
+	StreamSends       []*StreamSend          `protobuf:"bytes,10,rep,name=stream_sends,json=streamSends,proto3" json:"stream_sends,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5853,7 +6016,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5927,6 +6090,109 @@ func (x *TaskReport) GetPostponed() bool {
 	return false
 }
 
+func (x *TaskReport) GetStreamSends() []*StreamSend {
+	if x != nil {
+		return x.StreamSends
+	}
+	return nil
+}
+
+// StreamSend is a message of a task for a stream's client.
+type StreamSend struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stream        string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Message       []byte                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"` // a StreamPiece that holds a whole message
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamSend) Reset() {
+	*x = StreamSend{}
+	mi := &file_wire_log_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamSend) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamSend) ProtoMessage() {}
+
+func (x *StreamSend) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *StreamSend) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *StreamSend) GetMessage() []byte {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+// TaskReceipt is the reply to a TaskReport. It lists streams to which the report has sent messages.
+type TaskReceipt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Closed        []string               `protobuf:"bytes,1,rep,name=closed,proto3" json:"closed,omitempty"`       // their messages were dropped
+	Congested     []string               `protobuf:"bytes,2,rep,name=congested,proto3" json:"congested,omitempty"` // their backlog is above StreamBacklogHigh
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskReceipt) Reset() {
+	*x = TaskReceipt{}
+	mi := &file_wire_log_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskReceipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskReceipt) ProtoMessage() {}
+
+func (x *TaskReceipt) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TaskReceipt) GetClosed() []string {
+	if x != nil {
+		return x.Closed
+	}
+	return nil
+}
+
+func (x *TaskReceipt) GetCongested() []string {
+	if x != nil {
+		return x.Congested
+	}
+	return nil
+}
+
 // TaskCall is the payload of TaskCallMethod: a call that an attempt makes of its own session.
 type TaskCall struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5939,7 +6205,7 @@ type TaskCall struct {
 
 func (x *TaskCall) Reset() {
 	*x = TaskCall{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5951,7 +6217,7 @@ func (x *TaskCall) String() string {
 func (*TaskCall) ProtoMessage() {}
 
 func (x *TaskCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6000,7 +6266,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6012,7 +6278,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6087,7 +6353,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6099,7 +6365,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6163,7 +6429,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6175,7 +6441,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6219,7 +6485,7 @@ type CloseUnowned struct {
 
 func (x *CloseUnowned) Reset() {
 	*x = CloseUnowned{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6231,7 +6497,7 @@ func (x *CloseUnowned) String() string {
 func (*CloseUnowned) ProtoMessage() {}
 
 func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6284,7 +6550,7 @@ type BeginRestore struct {
 
 func (x *BeginRestore) Reset() {
 	*x = BeginRestore{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6296,7 +6562,7 @@ func (x *BeginRestore) String() string {
 func (*BeginRestore) ProtoMessage() {}
 
 func (x *BeginRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6686,7 @@ type StageRestore struct {
 
 func (x *StageRestore) Reset() {
 	*x = StageRestore{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6698,7 @@ func (x *StageRestore) String() string {
 func (*StageRestore) ProtoMessage() {}
 
 func (x *StageRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6490,7 +6756,7 @@ type RestorePage struct {
 
 func (x *RestorePage) Reset() {
 	*x = RestorePage{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6502,7 +6768,7 @@ func (x *RestorePage) String() string {
 func (*RestorePage) ProtoMessage() {}
 
 func (x *RestorePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6552,7 +6818,7 @@ type EndRestore struct {
 
 func (x *EndRestore) Reset() {
 	*x = EndRestore{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6564,7 +6830,7 @@ func (x *EndRestore) String() string {
 func (*EndRestore) ProtoMessage() {}
 
 func (x *EndRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6637,7 +6903,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6649,7 +6915,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6699,7 +6965,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6711,7 +6977,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6786,7 +7052,7 @@ type Inherit struct {
 
 func (x *Inherit) Reset() {
 	*x = Inherit{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +7064,7 @@ func (x *Inherit) String() string {
 func (*Inherit) ProtoMessage() {}
 
 func (x *Inherit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6859,7 +7125,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6871,7 +7137,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6927,7 +7193,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6939,7 +7205,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7052,7 +7318,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7330,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7105,7 +7371,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7117,7 +7383,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7183,7 +7449,7 @@ type BatchedPivot struct {
 
 func (x *BatchedPivot) Reset() {
 	*x = BatchedPivot{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7195,7 +7461,7 @@ func (x *BatchedPivot) String() string {
 func (*BatchedPivot) ProtoMessage() {}
 
 func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7244,7 +7510,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7256,7 +7522,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7292,7 +7558,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7304,7 +7570,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7351,7 +7617,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7363,7 +7629,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7430,7 +7696,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7442,7 +7708,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7493,7 +7759,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7505,7 +7771,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7543,7 +7809,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7555,7 +7821,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7597,7 +7863,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7609,7 +7875,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7636,7 +7902,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7648,7 +7914,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7674,7 +7940,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7686,7 +7952,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7717,7 +7983,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7729,7 +7995,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7794,7 +8060,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7806,7 +8072,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7851,7 +8117,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7863,7 +8129,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7918,7 +8184,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7930,7 +8196,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8039,7 +8305,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8051,7 +8317,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8113,7 +8379,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8125,7 +8391,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8193,7 +8459,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8205,7 +8471,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8269,7 +8535,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8281,7 +8547,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8356,7 +8622,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8368,7 +8634,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8418,7 +8684,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8430,7 +8696,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8470,7 +8736,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8482,7 +8748,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8572,7 +8838,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8584,7 +8850,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8676,7 +8942,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8688,7 +8954,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +9010,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8756,7 +9022,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8802,7 +9068,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8814,7 +9080,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8914,7 +9180,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8926,7 +9192,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8968,7 +9234,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8980,7 +9246,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9019,7 +9285,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9031,7 +9297,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9087,7 +9353,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9099,7 +9365,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9144,7 +9410,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9156,7 +9422,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9254,7 +9520,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9266,7 +9532,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9338,7 +9604,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9350,7 +9616,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9396,7 +9662,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9408,7 +9674,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9454,7 +9720,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9466,7 +9732,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9523,7 +9789,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9535,7 +9801,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9608,7 +9874,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9620,7 +9886,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9721,7 +9987,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9733,7 +9999,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9777,7 +10043,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9789,7 +10055,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9826,7 +10092,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9838,7 +10104,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9895,7 +10161,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9907,7 +10173,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10029,7 +10295,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10041,7 +10307,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10091,7 +10357,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10103,7 +10369,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10151,7 +10417,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10163,7 +10429,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10277,7 +10543,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10289,7 +10555,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10332,7 +10598,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10344,7 +10610,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10382,7 +10648,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10394,7 +10660,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10446,7 +10712,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10458,7 +10724,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10584,7 +10850,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10596,7 +10862,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10676,7 +10942,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10688,7 +10954,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10742,7 +11008,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10754,7 +11020,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10812,7 +11078,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10824,7 +11090,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10871,7 +11137,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10883,7 +11149,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10957,7 +11223,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10969,7 +11235,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11131,7 +11397,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11143,7 +11409,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11204,7 +11470,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11216,7 +11482,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11294,7 +11560,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11306,7 +11572,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11350,7 +11616,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11362,7 +11628,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11406,7 +11672,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11418,7 +11684,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11468,7 +11734,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11480,7 +11746,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11518,7 +11784,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11530,7 +11796,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11572,7 +11838,7 @@ type KeptBackupParts struct {
 
 func (x *KeptBackupParts) Reset() {
 	*x = KeptBackupParts{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11584,7 +11850,7 @@ func (x *KeptBackupParts) String() string {
 func (*KeptBackupParts) ProtoMessage() {}
 
 func (x *KeptBackupParts) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11612,7 +11878,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11624,7 +11890,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11656,7 +11922,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11668,7 +11934,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11715,7 +11981,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11727,7 +11993,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11781,7 +12047,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11793,7 +12059,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11849,7 +12115,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11861,7 +12127,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11890,7 +12156,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11902,7 +12168,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11946,7 +12212,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11958,7 +12224,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12104,7 +12370,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12116,7 +12382,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12192,7 +12458,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12204,7 +12470,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12260,7 +12526,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12272,7 +12538,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12351,7 +12617,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12363,7 +12629,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12455,7 +12721,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12467,7 +12733,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12510,7 +12776,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12522,7 +12788,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12618,7 +12884,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12630,7 +12896,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12784,7 +13050,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12796,7 +13062,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12831,7 +13097,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12843,7 +13109,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12887,7 +13153,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12899,7 +13165,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12984,7 +13250,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12996,7 +13262,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13046,7 +13312,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13058,7 +13324,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13189,7 +13455,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13201,7 +13467,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13516,7 +13782,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13528,7 +13794,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13726,7 +13992,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13738,7 +14004,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13921,7 +14187,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13933,7 +14199,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13971,7 +14237,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13983,7 +14249,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14036,7 +14302,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14048,7 +14314,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14105,7 +14371,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14117,7 +14383,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14161,7 +14427,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14173,7 +14439,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14310,7 +14576,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14322,7 +14588,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14352,7 +14618,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14364,7 +14630,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14405,7 +14671,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14417,7 +14683,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14440,7 +14706,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14452,7 +14718,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14498,7 +14764,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14510,7 +14776,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14568,7 +14834,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14580,7 +14846,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14631,7 +14897,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14643,7 +14909,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14704,7 +14970,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14716,7 +14982,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14876,7 +15142,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14888,7 +15154,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15009,7 +15275,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15021,7 +15287,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15075,7 +15341,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15087,7 +15353,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15187,7 +15453,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15199,7 +15465,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15250,7 +15516,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15262,7 +15528,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15347,7 +15613,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15359,7 +15625,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15397,7 +15663,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15409,7 +15675,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15448,7 +15714,7 @@ type Parcel struct {
 	Epochs            uint64 `protobuf:"varint,6,opt,name=epochs,proto3" json:"epochs,omitempty"`                                                    // the source's epoch counter at the export
 	Migration         uint64 `protobuf:"varint,11,opt,name=migration,proto3" json:"migration,omitempty"`                                             // whose pivot has exported the session; 0: none
 	Target            *Owner `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`                                                     // empty if the session sleeps
-	Idle              bool   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`                                                        // the source had no live state and no byte streams, so the session is complete
+	Idle              bool   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`                                                        // the source had no live state, so the session is complete
 	TargetRecoveredUs uint64 `protobuf:"varint,600,opt,name=target_recovered_us,json=targetRecoveredUs,proto3" json:"target_recovered_us,omitempty"` // CellRecord.recovered_us of the target's cell at the export
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -15456,7 +15722,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15468,7 +15734,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15576,7 +15842,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15588,7 +15854,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15643,7 +15909,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15655,7 +15921,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15725,7 +15991,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15737,7 +16003,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15808,7 +16074,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15820,7 +16086,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15855,7 +16121,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15867,7 +16133,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15905,7 +16171,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15917,7 +16183,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15968,7 +16234,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15980,7 +16246,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16017,7 +16283,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16029,7 +16295,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16064,7 +16330,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16076,7 +16342,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16104,7 +16370,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16116,7 +16382,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16138,7 +16404,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16150,7 +16416,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16183,7 +16449,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16195,7 +16461,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16250,7 +16516,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16262,7 +16528,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16313,7 +16579,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16325,7 +16591,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16375,7 +16641,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16387,7 +16653,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16492,7 +16758,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16504,7 +16770,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16536,7 +16802,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16548,7 +16814,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16598,7 +16864,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16610,7 +16876,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16641,7 +16907,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16653,7 +16919,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16699,7 +16965,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16711,7 +16977,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16763,7 +17029,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16775,7 +17041,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16820,7 +17086,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16832,7 +17098,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16874,7 +17140,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16886,7 +17152,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16966,7 +17232,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16978,7 +17244,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17013,7 +17279,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17025,7 +17291,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17047,7 +17313,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17059,7 +17325,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17088,7 +17354,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17100,7 +17366,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17136,7 +17402,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17148,7 +17414,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17226,7 +17492,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17238,7 +17504,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17542,14 +17808,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04list\x18\x02 \x01(\bR\x04list\x12\x14\n" +
 	"\x05clear\x18\x03 \x01(\bR\x05clear\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\x12/\n" +
-	"\x05items\x18\x05 \x03(\v2\x19.baton.wire.v1.ItemChangeR\x05items\"\x95\x01\n" +
+	"\x05items\x18\x05 \x03(\v2\x19.baton.wire.v1.ItemChangeR\x05items\"\xad\x01\n" +
 	"\n" +
 	"ItemChange\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x16\n" +
 	"\x06delete\x18\x03 \x01(\bR\x06delete\x123\n" +
 	"\breplaced\x18\x04 \x01(\v2\x17.baton.wire.v1.ReplacedR\breplaced\x12\x12\n" +
-	"\x04push\x18\x05 \x01(\rR\x04push\"4\n" +
+	"\x04push\x18\x05 \x01(\rR\x04push\x12\x16\n" +
+	"\x06shared\x18\x06 \x01(\rR\x06shared\"4\n" +
 	"\bReplaced\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\x04R\x04hash\"\xf7\x01\n" +
@@ -17580,7 +17847,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xed\x06\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\x92\a\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -17605,7 +17872,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05sends\x18\x10 \x03(\v2\x16.baton.wire.v1.MessageR\x05sends\x125\n" +
 	"\amembers\x18\x11 \x03(\v2\x1b.baton.wire.v1.MemberChangeR\amembers\x12\x14\n" +
 	"\x05close\x18\x12 \x01(\bR\x05close\x12A\n" +
-	"\vcollections\x18\x1e \x03(\v2\x1f.baton.wire.v1.CollectionChangeR\vcollections\x12\x17\n" +
+	"\vcollections\x18\x1e \x03(\v2\x1f.baton.wire.v1.CollectionChangeR\vcollections\x12#\n" +
+	"\rshared_values\x18& \x03(\fR\fsharedValues\x12\x17\n" +
 	"\ano_room\x18% \x01(\bR\x06noRoomB\b\n" +
 	"\x06origin\"}\n" +
 	"\fClientOrigin\x12\x1a\n" +
@@ -17693,7 +17961,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12*\n" +
 	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xca\x03\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xff\x03\n" +
 	"\n" +
 	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
@@ -17701,7 +17969,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bevery_us\x18\x03 \x01(\x04R\aeveryUs\x12!\n" +
 	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x14\n" +
 	"\x05cause\x18\x05 \x01(\x04R\x05cause\x12.\n" +
-	"\x04kept\x18\x06 \x01(\v2\x1a.baton.wire.v1.KeptFailureR\x04kept\x12\x1a\n" +
+	"\x04kept\x18\x06 \x01(\v2\x1a.baton.wire.v1.KeptFailureR\x04kept\x123\n" +
+	"\x06stream\x18\a \x01(\v2\x1b.baton.wire.v1.StreamRecordR\x06stream\x12\x1a\n" +
 	"\battempts\x18\v \x01(\rR\battempts\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\f \x01(\fR\n" +
@@ -17709,7 +17978,25 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12checkpoint_outputs\x18\r \x01(\x04R\x11checkpointOutputs\x12,\n" +
 	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12 \n" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
-	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\"i\n" +
+	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\"\xe5\x02\n" +
+	"\fStreamRecord\x12\x10\n" +
+	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
+	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1f\n" +
+	"\vfirst_epoch\x18\x03 \x01(\x04R\n" +
+	"firstEpoch\x12\x1a\n" +
+	"\brecovery\x18\x04 \x01(\rR\brecovery\x12\x14\n" +
+	"\x05taken\x18\x05 \x01(\x04R\x05taken\x12\x1f\n" +
+	"\vinput_ended\x18\x06 \x01(\bR\n" +
+	"inputEnded\x12\x1c\n" +
+	"\tcontinued\x18\a \x01(\x04R\tcontinued\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\f \x01(\bR\n" +
+	"unfinished\x12*\n" +
+	"\x03end\x18\b \x01(\v2\x18.baton.wire.v1.StreamEndR\x03end\x12\x12\n" +
+	"\x04sent\x18\t \x01(\x04R\x04sent\x12\x1a\n" +
+	"\breleased\x18\n" +
+	" \x01(\bR\breleased\x12\x19\n" +
+	"\bhook_ran\x18\v \x01(\bR\ahookRan\"i\n" +
 	"\n" +
 	"TaskLosses\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x18\n" +
@@ -17730,7 +18017,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04Step\x12\x10\n" +
 	"\fSTEP_HANDLER\x10\x00\x12\r\n" +
 	"\tSTEP_HOOK\x10\x01\x12\x10\n" +
-	"\fSTEP_DISCARD\x10\x02\"\xe9\x02\n" +
+	"\fSTEP_DISCARD\x10\x02\"\xa7\x03\n" +
 	"\n" +
 	"TaskReport\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
@@ -17743,7 +18030,16 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06result\x18\x06 \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12\x19\n" +
 	"\bretry_us\x18\a \x01(\x04R\aretryUs\x121\n" +
 	"\x06losses\x18\b \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x1c\n" +
-	"\tpostponed\x18\t \x01(\bR\tpostponed\"q\n" +
+	"\tpostponed\x18\t \x01(\bR\tpostponed\x12<\n" +
+	"\fstream_sends\x18\n" +
+	" \x03(\v2\x19.baton.wire.v1.StreamSendR\vstreamSends\">\n" +
+	"\n" +
+	"StreamSend\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\fR\amessage\"C\n" +
+	"\vTaskReceipt\x12\x16\n" +
+	"\x06closed\x18\x01 \x03(\tR\x06closed\x12\x1c\n" +
+	"\tcongested\x18\x02 \x03(\tR\tcongested\"q\n" +
 	"\bTaskCall\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
@@ -18838,12 +19134,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13WORKER_STATE_ACTIVE\x10\x01\x12\x19\n" +
 	"\x15WORKER_STATE_DRAINING\x10\x02\x12\x17\n" +
-	"\x13WORKER_STATE_FENCED\x10\x03*i\n" +
+	"\x13WORKER_STATE_FENCED\x10\x03*\x9b\x01\n" +
 	"\tTimerKind\x12\x14\n" +
 	"\x10TIMER_KIND_ALARM\x10\x00\x12\x18\n" +
 	"\x14TIMER_KIND_APP_ALARM\x10\x01\x12\x13\n" +
 	"\x0fTIMER_KIND_TASK\x10\x02\x12\x17\n" +
-	"\x13TIMER_KIND_RETURNED\x10\x03*\xc5\x01\n" +
+	"\x13TIMER_KIND_RETURNED\x10\x03\x12\x15\n" +
+	"\x11TIMER_KIND_STREAM\x10\x04\x12\x19\n" +
+	"\x15TIMER_KIND_APP_STREAM\x10\x05*\xc5\x01\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aREASON_PLANNED_MAINTENANCE\x10\x01\x12\x19\n" +
@@ -18938,7 +19236,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 196)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 199)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -18996,162 +19294,166 @@ var file_wire_log_proto_goTypes = []any{
 	(*Attempt)(nil),           // 53: baton.wire.v1.Attempt
 	(*AttemptRef)(nil),        // 54: baton.wire.v1.AttemptRef
 	(*TimerState)(nil),        // 55: baton.wire.v1.TimerState
-	(*TaskLosses)(nil),        // 56: baton.wire.v1.TaskLosses
-	(*KeptFailure)(nil),       // 57: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),    // 58: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),        // 59: baton.wire.v1.TaskReport
-	(*TaskCall)(nil),          // 60: baton.wire.v1.TaskCall
-	(*Cancel)(nil),            // 61: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 62: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 63: baton.wire.v1.CloseSession
-	(*CloseUnowned)(nil),      // 64: baton.wire.v1.CloseUnowned
-	(*BeginRestore)(nil),      // 65: baton.wire.v1.BeginRestore
-	(*StageRestore)(nil),      // 66: baton.wire.v1.StageRestore
-	(*RestorePage)(nil),       // 67: baton.wire.v1.RestorePage
-	(*EndRestore)(nil),        // 68: baton.wire.v1.EndRestore
-	(*BindClose)(nil),         // 69: baton.wire.v1.BindClose
-	(*Assign)(nil),            // 70: baton.wire.v1.Assign
-	(*Inherit)(nil),           // 71: baton.wire.v1.Inherit
-	(*Expire)(nil),            // 72: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 73: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 74: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 75: baton.wire.v1.CommitPivot
-	(*BatchedPivot)(nil),      // 76: baton.wire.v1.BatchedPivot
-	(*AbortMigration)(nil),    // 77: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 78: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 79: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),             // 80: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),        // 81: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),        // 82: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),        // 83: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 84: baton.wire.v1.Locate
-	(*Tick)(nil),              // 85: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 86: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 87: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 88: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 89: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 90: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 91: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 92: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 93: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 94: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 95: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 96: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 97: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 98: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 99: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 100: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 101: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 102: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 103: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 104: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 105: baton.wire.v1.SetLimits
-	(*Tuning)(nil),            // 106: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 107: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 108: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 109: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 110: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 111: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 112: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 113: baton.wire.v1.Maker
-	(*Trust)(nil),             // 114: baton.wire.v1.Trust
-	(*Credential)(nil),        // 115: baton.wire.v1.Credential
-	(*Succession)(nil),        // 116: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 117: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 118: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 119: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 120: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 121: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 122: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 123: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 124: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 125: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 126: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 127: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 128: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 129: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 130: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 131: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 132: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 133: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 134: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 135: baton.wire.v1.LockOut
-	(*KeptBackupParts)(nil),   // 136: baton.wire.v1.KeptBackupParts
-	(*RevokeAPIToken)(nil),    // 137: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 138: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 139: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 140: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 141: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 142: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 143: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 144: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 145: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 146: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 147: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 148: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 149: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 150: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 151: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 152: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 153: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 154: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 155: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 156: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 157: baton.wire.v1.Migration
-	(*Job)(nil),               // 158: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 159: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 160: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 161: baton.wire.v1.Revocation
-	(*Row)(nil),               // 162: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 163: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 164: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 165: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 166: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 167: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 168: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 169: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 170: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 171: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 172: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 173: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 174: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 175: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 176: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 177: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 178: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 179: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 180: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 181: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 182: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 183: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 184: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 185: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 186: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 187: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 188: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 189: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 190: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 191: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 192: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 193: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 194: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 195: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 196: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 197: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 198: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 199: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 200: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 201: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 202: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 203: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 204: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 205: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 206: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 207: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 208: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 209: baton.wire.v1.Code
-	(*Login)(nil),             // 210: baton.wire.v1.Login
-	(Permission)(0),           // 211: baton.wire.v1.Permission
+	(*StreamRecord)(nil),      // 56: baton.wire.v1.StreamRecord
+	(*TaskLosses)(nil),        // 57: baton.wire.v1.TaskLosses
+	(*KeptFailure)(nil),       // 58: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),    // 59: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),        // 60: baton.wire.v1.TaskReport
+	(*StreamSend)(nil),        // 61: baton.wire.v1.StreamSend
+	(*TaskReceipt)(nil),       // 62: baton.wire.v1.TaskReceipt
+	(*TaskCall)(nil),          // 63: baton.wire.v1.TaskCall
+	(*Cancel)(nil),            // 64: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 65: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 66: baton.wire.v1.CloseSession
+	(*CloseUnowned)(nil),      // 67: baton.wire.v1.CloseUnowned
+	(*BeginRestore)(nil),      // 68: baton.wire.v1.BeginRestore
+	(*StageRestore)(nil),      // 69: baton.wire.v1.StageRestore
+	(*RestorePage)(nil),       // 70: baton.wire.v1.RestorePage
+	(*EndRestore)(nil),        // 71: baton.wire.v1.EndRestore
+	(*BindClose)(nil),         // 72: baton.wire.v1.BindClose
+	(*Assign)(nil),            // 73: baton.wire.v1.Assign
+	(*Inherit)(nil),           // 74: baton.wire.v1.Inherit
+	(*Expire)(nil),            // 75: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 76: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 77: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 78: baton.wire.v1.CommitPivot
+	(*BatchedPivot)(nil),      // 79: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),    // 80: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 81: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 82: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),             // 83: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),        // 84: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),        // 85: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 86: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 87: baton.wire.v1.Locate
+	(*Tick)(nil),              // 88: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 89: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 90: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 91: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 92: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 93: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 94: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 95: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 96: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 97: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 98: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 99: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 100: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 101: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 102: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 103: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 104: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 105: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 106: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 107: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 108: baton.wire.v1.SetLimits
+	(*Tuning)(nil),            // 109: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 110: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 111: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 112: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 113: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 114: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 115: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 116: baton.wire.v1.Maker
+	(*Trust)(nil),             // 117: baton.wire.v1.Trust
+	(*Credential)(nil),        // 118: baton.wire.v1.Credential
+	(*Succession)(nil),        // 119: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 120: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 121: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 122: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 123: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 124: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 125: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 126: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 127: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 128: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 129: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 130: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 131: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 132: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 133: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 134: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 135: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 136: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 137: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 138: baton.wire.v1.LockOut
+	(*KeptBackupParts)(nil),   // 139: baton.wire.v1.KeptBackupParts
+	(*RevokeAPIToken)(nil),    // 140: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 141: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 142: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 143: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 144: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 145: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 146: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 147: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 148: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 149: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 150: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 151: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 152: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 153: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 154: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 155: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 156: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 157: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 158: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 159: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 160: baton.wire.v1.Migration
+	(*Job)(nil),               // 161: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 162: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 163: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 164: baton.wire.v1.Revocation
+	(*Row)(nil),               // 165: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 166: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 167: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 168: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 169: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 170: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 171: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 172: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 173: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 174: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 175: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 176: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 177: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 178: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 179: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 180: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 181: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 182: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 183: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 184: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 185: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 186: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 187: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 188: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 189: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 190: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 191: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 192: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 193: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 194: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 195: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 196: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 197: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 198: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 199: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 200: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 201: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 202: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 203: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 204: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 205: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 206: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 207: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 208: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 209: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 210: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 211: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 212: baton.wire.v1.Code
+	(*Login)(nil),             // 213: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 214: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 215: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -19164,94 +19466,94 @@ var file_wire_log_proto_depIdxs = []int32{
 	29,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	30,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	40,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	61,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	62,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	63,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	70,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	72,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	73,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	75,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	77,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	78,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	83,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	84,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	85,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	89,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	90,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	91,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	92,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	64,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	65,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	66,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	73,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	75,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	76,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	78,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	80,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	81,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	86,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	87,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	88,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	92,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	93,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	94,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	95,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	93,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	94,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	95,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	121, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	128, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
-	71,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	96,  // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	105, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	109, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	142, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	140, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	110, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	138, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	139, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	79,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	86,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	112, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	137, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	166, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	186, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	187, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	188, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	189, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	190, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	191, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	192, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	193, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	194, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	195, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	196, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	197, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	198, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	199, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	200, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	201, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	203, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	204, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	69,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	80,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	183, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	182, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	81,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	82,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	64,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	65,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	66,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	68,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	134, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	205, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	206, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	209, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	96,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	97,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	98,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	124, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	131, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	74,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
+	99,  // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	108, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	112, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	145, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	143, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	113, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	141, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	142, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	82,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	89,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	115, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	140, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	169, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	189, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	190, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	191, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	192, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	193, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	194, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	195, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	196, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	197, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	198, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	199, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	200, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	201, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	202, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	203, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	204, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	206, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	207, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	72,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	83,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	186, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	185, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	84,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	85,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	67,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	68,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	69,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	71,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	137, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	208, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	209, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	212, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	156, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	157, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	159, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	160, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	158, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	99,  // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	178, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	161, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	102, // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	181, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	209, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	212, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	185, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	188, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	210, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	213, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
@@ -19259,7 +19561,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	54,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	209, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	212, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	41,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	42,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -19276,8 +19578,8 @@ var file_wire_log_proto_depIdxs = []int32{
 	39,  // 119: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
 	54,  // 120: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
 	50,  // 121: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	209, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	209, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	212, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	212, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
 	47,  // 124: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
 	48,  // 125: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
 	1,   // 126: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
@@ -19290,202 +19592,205 @@ var file_wire_log_proto_depIdxs = []int32{
 	18,  // 133: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
 	50,  // 134: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
 	38,  // 135: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	57,  // 136: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 137: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	56,  // 138: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 139: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 140: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 141: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 142: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 143: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	56,  // 144: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	54,  // 145: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 146: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 147: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 148: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	67,  // 149: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 150: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	52,  // 151: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 152: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	161, // 153: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 154: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 155: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	88,  // 156: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 157: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
-	18,  // 158: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 159: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 160: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 161: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	76,  // 162: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 163: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	88,  // 164: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 165: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 166: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 167: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 168: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 169: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 170: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 171: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	88,  // 172: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 173: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	87,  // 174: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 175: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 176: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	87,  // 177: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 178: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	209, // 179: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	113, // 180: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	97,  // 181: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 182: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	209, // 183: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	98,  // 184: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	98,  // 185: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	102, // 186: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	104, // 187: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	99,  // 188: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	107, // 189: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	107, // 190: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	108, // 191: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	106, // 192: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	106, // 193: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
-	9,   // 194: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	211, // 195: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	107, // 196: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	111, // 197: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	113, // 198: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	115, // 199: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	116, // 200: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	117, // 201: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	119, // 202: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	120, // 203: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	118, // 204: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	113, // 205: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	123, // 206: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	129, // 207: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	129, // 208: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	124, // 209: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	125, // 210: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	126, // 211: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	126, // 212: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	124, // 213: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	129, // 214: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	129, // 215: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	123, // 216: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	127, // 217: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	131, // 218: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	132, // 219: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	133, // 220: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	114, // 221: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	135, // 222: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	92,  // 223: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	136, // 224: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
-	18,  // 225: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	208, // 226: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 227: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	149, // 228: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	146, // 229: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	107, // 230: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	107, // 231: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	144, // 232: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	106, // 233: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	145, // 234: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	148, // 235: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 236: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 237: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 238: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 239: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	152, // 240: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 241: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 242: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	151, // 243: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 244: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	153, // 245: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	154, // 246: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	155, // 247: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 248: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 249: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 250: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 251: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 252: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 253: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 254: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 255: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 256: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 257: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 258: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	87,  // 259: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 260: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	209, // 261: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	159, // 262: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	88,  // 263: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 264: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	209, // 265: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	164, // 266: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	162, // 267: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	108, // 268: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	103, // 269: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	101, // 270: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	100, // 271: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	165, // 272: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 273: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	169, // 274: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	167, // 275: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	168, // 276: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	168, // 277: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	170, // 278: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	167, // 279: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	176, // 280: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	150, // 281: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	172, // 282: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	149, // 283: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	111, // 284: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	114, // 285: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	107, // 286: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	107, // 287: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	108, // 288: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	106, // 289: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	118, // 290: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	161, // 291: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	171, // 292: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	196, // 293: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	175, // 294: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	177, // 295: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	178, // 296: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	209, // 297: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 298: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 299: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	161, // 300: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 301: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	162, // 302: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	162, // 303: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	168, // 304: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	168, // 305: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 306: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	171, // 307: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	173, // 308: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	168, // 309: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	168, // 310: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	168, // 311: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	184, // 312: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	179, // 313: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	180, // 314: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	162, // 315: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	161, // 316: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	181, // 317: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	168, // 318: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	168, // 319: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	168, // 320: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 321: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	178, // 322: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	171, // 323: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	176, // 324: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	202, // 325: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	171, // 326: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	327, // [327:327] is the sub-list for method output_type
-	327, // [327:327] is the sub-list for method input_type
-	327, // [327:327] is the sub-list for extension type_name
-	327, // [327:327] is the sub-list for extension extendee
-	0,   // [0:327] is the sub-list for field type_name
+	58,  // 136: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	56,  // 137: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	38,  // 138: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	57,  // 139: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	214, // 140: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	38,  // 141: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 142: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 143: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 144: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 145: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	57,  // 146: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	61,  // 147: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	54,  // 148: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 149: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 150: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 151: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	70,  // 152: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 153: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	52,  // 154: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 155: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	164, // 156: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 157: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 158: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	91,  // 159: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 160: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
+	18,  // 161: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 162: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 163: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	77,  // 164: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	79,  // 165: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 166: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	91,  // 167: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 168: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 169: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 170: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 171: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 172: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 173: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 174: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	91,  // 175: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 176: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	90,  // 177: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 178: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 179: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	90,  // 180: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 181: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	212, // 182: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	116, // 183: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	100, // 184: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 185: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	212, // 186: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	101, // 187: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	101, // 188: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	105, // 189: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	107, // 190: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	102, // 191: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	110, // 192: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	110, // 193: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	111, // 194: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	109, // 195: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	109, // 196: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
+	9,   // 197: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	215, // 198: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	110, // 199: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	114, // 200: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	116, // 201: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	118, // 202: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	119, // 203: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	120, // 204: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	122, // 205: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	123, // 206: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	121, // 207: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	116, // 208: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	126, // 209: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	132, // 210: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	132, // 211: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	127, // 212: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	128, // 213: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	129, // 214: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	129, // 215: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	127, // 216: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	132, // 217: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	132, // 218: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	126, // 219: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	130, // 220: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	134, // 221: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	135, // 222: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	136, // 223: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	117, // 224: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	138, // 225: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	95,  // 226: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	139, // 227: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
+	18,  // 228: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	211, // 229: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 230: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	152, // 231: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	149, // 232: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	110, // 233: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	110, // 234: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	147, // 235: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	109, // 236: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	148, // 237: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	151, // 238: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 239: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 240: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 241: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 242: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	155, // 243: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 244: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 245: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	154, // 246: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 247: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	156, // 248: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	157, // 249: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	158, // 250: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 251: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 252: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 253: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 254: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 255: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 256: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 257: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 258: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	77,  // 259: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 260: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 261: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	90,  // 262: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 263: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	212, // 264: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	162, // 265: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	91,  // 266: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 267: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	212, // 268: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	167, // 269: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	165, // 270: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	111, // 271: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	106, // 272: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	104, // 273: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	103, // 274: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	168, // 275: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 276: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	172, // 277: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	170, // 278: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	171, // 279: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	171, // 280: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	173, // 281: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	170, // 282: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	179, // 283: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	153, // 284: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	175, // 285: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	152, // 286: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	114, // 287: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	117, // 288: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	110, // 289: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	110, // 290: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	111, // 291: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	109, // 292: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	121, // 293: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	164, // 294: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	174, // 295: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	199, // 296: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	178, // 297: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	180, // 298: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	181, // 299: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	212, // 300: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 301: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 302: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	164, // 303: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 304: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	165, // 305: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	165, // 306: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	171, // 307: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	171, // 308: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 309: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	174, // 310: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	176, // 311: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	171, // 312: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	171, // 313: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	171, // 314: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	187, // 315: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	182, // 316: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	183, // 317: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	165, // 318: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	164, // 319: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	184, // 320: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	171, // 321: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	171, // 322: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	171, // 323: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 324: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	181, // 325: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	174, // 326: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	179, // 327: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	205, // 328: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	174, // 329: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	330, // [330:330] is the sub-list for method output_type
+	330, // [330:330] is the sub-list for method input_type
+	330, // [330:330] is the sub-list for extension type_name
+	330, // [330:330] is the sub-list for extension extendee
+	0,   // [0:330] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -19581,8 +19886,8 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[93].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[115].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[96].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[118].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -19592,12 +19897,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[117].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[120].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[150].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[153].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -19612,7 +19917,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   196,
+			NumMessages:   199,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

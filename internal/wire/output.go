@@ -15,7 +15,7 @@ const (
 	OutputMethod = "baton.output"
 	// OutputBytesMax bounds such a push, and such an item: a value, and the text around it.
 	OutputBytesMax = ValueBytesMax + 2<<10
-	// AllCollectionsMax bounds the collections of a session together with those lists.
+	// AllCollectionsMax bounds the collections of a session together with those lists and the lists of streams.
 	AllCollectionsMax = CollectionsMax + AlarmsMax
 
 	outputPrefix = "output:"
@@ -33,23 +33,54 @@ func IsOutputList(name string) bool { return strings.HasPrefix(name, outputPrefi
 // OutputOf returns the item that keeps a task's push.
 func OutputOf(push []byte) []byte { return push[bytes.IndexByte(push, '\n')+1:] }
 
-// ResolvedCollections returns the Write's changes of collections, with the values of the items that refer to its pushes.
-// An item whose push does not exist is empty.
+// IsInternalList reports whether Baton keeps a collection for a task or a stream, so that it does not count among the
+// session's CollectionsMax.
+func IsInternalList(name string) bool { return IsOutputList(name) || IsStreamList(name) }
+
+// ResolvedCollections returns the Write's changes of collections, with the values of the items that refer to its pushes
+// or to its shared values. An item keeps a reference that leads nowhere.
 func (w *Write) ResolvedCollections() []*CollectionChange {
-	changes := w.GetCollections()
-	for i, c := range changes {
-		if len(c.GetItems()) == 0 || !IsOutputList(c.GetName()) {
+	changes, isCopy := w.GetCollections(), false
+	for i, c := range w.GetCollections() {
+		if !slices.ContainsFunc(c.GetItems(), (*ItemChange).isReference) {
 			continue
 		}
 		resolved := &CollectionChange{Name: c.Name, List: c.List, Clear: c.Clear, Last: c.Last}
 		for _, item := range c.Items {
-			if n := int(item.GetPush()); 0 < n && n <= len(w.Pushes) {
-				item = &ItemChange{Key: item.Key, Value: OutputOf(w.Pushes[n-1])}
-			}
-			resolved.Items = append(resolved.Items, item)
+			resolved.Items = append(resolved.Items, w.resolveItem(c.Name, item))
 		}
-		changes = slices.Clone(changes)
+		if !isCopy {
+			changes, isCopy = slices.Clone(changes), true
+		}
 		changes[i] = resolved
 	}
 	return changes
+}
+
+func (c *ItemChange) isReference() bool { return c.GetPush() != 0 || c.GetShared() != 0 }
+
+func (w *Write) resolveItem(collection string, item *ItemChange) *ItemChange {
+	if n := int(item.GetPush()); 0 < n && n <= len(w.Pushes) && IsOutputList(collection) {
+		return &ItemChange{Key: item.Key, Value: OutputOf(w.Pushes[n-1])}
+	}
+	if n := int(item.GetShared()); 0 < n && n <= len(w.SharedValues) && IsStreamList(collection) {
+		return &ItemChange{Key: item.Key, Value: w.SharedValues[n-1]}
+	}
+	return item
+}
+
+// SharedBytes returns the total size of the Write's items that refer to a shared value, which is what they add to the
+// session.
+func (w *Write) SharedBytes() (total int) {
+	if len(w.GetSharedValues()) == 0 {
+		return 0
+	}
+	for _, c := range w.GetCollections() {
+		for _, item := range c.GetItems() {
+			if n := int(item.GetShared()); 0 < n && n <= len(w.SharedValues) {
+				total += len(w.SharedValues[n-1])
+			}
+		}
+	}
+	return total
 }

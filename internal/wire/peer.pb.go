@@ -2450,11 +2450,7 @@ type ConnectionState struct {
 	Cursors     []*Cursor              `protobuf:"bytes,8,rep,name=cursors,proto3" json:"cursors,omitempty"`
 	Live        []byte                 `protobuf:"bytes,9,opt,name=live,proto3" json:"live,omitempty"`
 	HasLive     bool                   `protobuf:"varint,10,opt,name=has_live,json=hasLive,proto3" json:"has_live,omitempty"`
-	Streams     []*StreamState         `protobuf:"bytes,12,rep,name=streams,proto3" json:"streams,omitempty"`
 	Connections []*Connection          `protobuf:"bytes,15,rep,name=connections,proto3" json:"connections,omitempty"` // by client
-	// streams has every byte stream that began in this epoch or later, unless its client
-	// knows that it has ended. 0: this holds for no epoch.
-	StreamsSince uint64 `protobuf:"varint,16,opt,name=streams_since,json=streamsSince,proto3" json:"streams_since,omitempty"`
 	// The sessions of a batch. Of the other fields, only version, cluster_id, migration and target are then set.
 	Batch         []*BatchedState `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2556,25 +2552,11 @@ func (x *ConnectionState) GetHasLive() bool {
 	return false
 }
 
-func (x *ConnectionState) GetStreams() []*StreamState {
-	if x != nil {
-		return x.Streams
-	}
-	return nil
-}
-
 func (x *ConnectionState) GetConnections() []*Connection {
 	if x != nil {
 		return x.Connections
 	}
 	return nil
-}
-
-func (x *ConnectionState) GetStreamsSince() uint64 {
-	if x != nil {
-		return x.StreamsSince
-	}
-	return 0
 }
 
 func (x *ConnectionState) GetBatch() []*BatchedState {
@@ -2590,7 +2572,6 @@ type BatchedState struct {
 	Pivot         *BatchedPivot          `protobuf:"bytes,1,opt,name=pivot,proto3" json:"pivot,omitempty"`
 	Live          []byte                 `protobuf:"bytes,2,opt,name=live,proto3" json:"live,omitempty"`
 	HasLive       bool                   `protobuf:"varint,3,opt,name=has_live,json=hasLive,proto3" json:"has_live,omitempty"`
-	StreamsSince  uint64                 `protobuf:"varint,4,opt,name=streams_since,json=streamsSince,proto3" json:"streams_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2639,13 +2620,6 @@ func (x *BatchedState) GetHasLive() bool {
 		return x.HasLive
 	}
 	return false
-}
-
-func (x *BatchedState) GetStreamsSince() uint64 {
-	if x != nil {
-		return x.StreamsSince
-	}
-	return 0
 }
 
 // Connection describes the TLS parameters and QUIC statistics of one client instance's
@@ -2785,126 +2759,6 @@ func (x *Cursor) GetPushSent() uint64 {
 	return 0
 }
 
-// StreamState is the state of a byte stream that moves from one handler to the next.
-type StreamState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Client        []byte                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
-	Stream        uint64                 `protobuf:"varint,2,opt,name=stream,proto3" json:"stream,omitempty"`
-	Method        string                 `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`
-	Argument      []byte                 `protobuf:"bytes,4,opt,name=argument,proto3" json:"argument,omitempty"`
-	Acked         uint64                 `protobuf:"varint,5,opt,name=acked,proto3" json:"acked,omitempty"`  // the first byte from the client that the handler has not acknowledged
-	Cookie        []byte                 `protobuf:"bytes,6,opt,name=cookie,proto3" json:"cookie,omitempty"` // the handler's data for resuming
-	Sent          uint64                 `protobuf:"varint,7,opt,name=sent,proto3" json:"sent,omitempty"`    // offset of the first byte of unread
-	Unread        []byte                 `protobuf:"bytes,8,opt,name=unread,proto3" json:"unread,omitempty"` // written by the handler, and not known to be read
-	Ended         bool                   `protobuf:"varint,9,opt,name=ended,proto3" json:"ended,omitempty"`  // the handler has returned code and message
-	Code          Code                   `protobuf:"varint,10,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
-	Message       string                 `protobuf:"bytes,11,opt,name=message,proto3" json:"message,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamState) Reset() {
-	*x = StreamState{}
-	mi := &file_wire_peer_proto_msgTypes[41]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamState) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamState) ProtoMessage() {}
-
-func (x *StreamState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[41]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *StreamState) GetClient() []byte {
-	if x != nil {
-		return x.Client
-	}
-	return nil
-}
-
-func (x *StreamState) GetStream() uint64 {
-	if x != nil {
-		return x.Stream
-	}
-	return 0
-}
-
-func (x *StreamState) GetMethod() string {
-	if x != nil {
-		return x.Method
-	}
-	return ""
-}
-
-func (x *StreamState) GetArgument() []byte {
-	if x != nil {
-		return x.Argument
-	}
-	return nil
-}
-
-func (x *StreamState) GetAcked() uint64 {
-	if x != nil {
-		return x.Acked
-	}
-	return 0
-}
-
-func (x *StreamState) GetCookie() []byte {
-	if x != nil {
-		return x.Cookie
-	}
-	return nil
-}
-
-func (x *StreamState) GetSent() uint64 {
-	if x != nil {
-		return x.Sent
-	}
-	return 0
-}
-
-func (x *StreamState) GetUnread() []byte {
-	if x != nil {
-		return x.Unread
-	}
-	return nil
-}
-
-func (x *StreamState) GetEnded() bool {
-	if x != nil {
-		return x.Ended
-	}
-	return false
-}
-
-func (x *StreamState) GetCode() Code {
-	if x != nil {
-		return x.Code
-	}
-	return Code_OK
-}
-
-func (x *StreamState) GetMessage() string {
-	if x != nil {
-		return x.Message
-	}
-	return ""
-}
-
 // Transport holds a connection's QUIC statistics. They are informational.
 type Transport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2920,7 +2774,7 @@ type Transport struct {
 
 func (x *Transport) Reset() {
 	*x = Transport{}
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2932,7 +2786,7 @@ func (x *Transport) String() string {
 func (*Transport) ProtoMessage() {}
 
 func (x *Transport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2995,7 +2849,7 @@ type StateHashReq struct {
 
 func (x *StateHashReq) Reset() {
 	*x = StateHashReq{}
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3007,7 +2861,7 @@ func (x *StateHashReq) String() string {
 func (*StateHashReq) ProtoMessage() {}
 
 func (x *StateHashReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +2889,7 @@ type StateHashResp struct {
 
 func (x *StateHashResp) Reset() {
 	*x = StateHashResp{}
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3047,7 +2901,7 @@ func (x *StateHashResp) String() string {
 func (*StateHashResp) ProtoMessage() {}
 
 func (x *StateHashResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3090,7 +2944,7 @@ type MoveOffer struct {
 
 func (x *MoveOffer) Reset() {
 	*x = MoveOffer{}
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3102,7 +2956,7 @@ func (x *MoveOffer) String() string {
 func (*MoveOffer) ProtoMessage() {}
 
 func (x *MoveOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3187,7 +3041,7 @@ type MoveAnswer struct {
 
 func (x *MoveAnswer) Reset() {
 	*x = MoveAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3199,7 +3053,7 @@ func (x *MoveAnswer) String() string {
 func (*MoveAnswer) ProtoMessage() {}
 
 func (x *MoveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3241,7 +3095,7 @@ type ConfirmReq struct {
 
 func (x *ConfirmReq) Reset() {
 	*x = ConfirmReq{}
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3253,7 +3107,7 @@ func (x *ConfirmReq) String() string {
 func (*ConfirmReq) ProtoMessage() {}
 
 func (x *ConfirmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3280,7 +3134,7 @@ type ConfirmResp struct {
 
 func (x *ConfirmResp) Reset() {
 	*x = ConfirmResp{}
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3146,7 @@ func (x *ConfirmResp) String() string {
 func (*ConfirmResp) ProtoMessage() {}
 
 func (x *ConfirmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3325,7 +3179,7 @@ type RenewReq struct {
 
 func (x *RenewReq) Reset() {
 	*x = RenewReq{}
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3337,7 +3191,7 @@ func (x *RenewReq) String() string {
 func (*RenewReq) ProtoMessage() {}
 
 func (x *RenewReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3395,7 +3249,7 @@ type RenewResp struct {
 
 func (x *RenewResp) Reset() {
 	*x = RenewResp{}
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3407,7 +3261,7 @@ func (x *RenewResp) String() string {
 func (*RenewResp) ProtoMessage() {}
 
 func (x *RenewResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3458,7 +3312,7 @@ type PromiseReq struct {
 
 func (x *PromiseReq) Reset() {
 	*x = PromiseReq{}
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3470,7 +3324,7 @@ func (x *PromiseReq) String() string {
 func (*PromiseReq) ProtoMessage() {}
 
 func (x *PromiseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3506,7 +3360,7 @@ type PromiseResp struct {
 
 func (x *PromiseResp) Reset() {
 	*x = PromiseResp{}
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3518,7 +3372,7 @@ func (x *PromiseResp) String() string {
 func (*PromiseResp) ProtoMessage() {}
 
 func (x *PromiseResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3562,7 +3416,7 @@ type WhereReq struct {
 
 func (x *WhereReq) Reset() {
 	*x = WhereReq{}
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3428,7 @@ func (x *WhereReq) String() string {
 func (*WhereReq) ProtoMessage() {}
 
 func (x *WhereReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3613,7 +3467,7 @@ type WhereResp struct {
 
 func (x *WhereResp) Reset() {
 	*x = WhereResp{}
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3625,7 +3479,7 @@ func (x *WhereResp) String() string {
 func (*WhereResp) ProtoMessage() {}
 
 func (x *WhereResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3691,7 +3545,7 @@ type SucceedReq struct {
 
 func (x *SucceedReq) Reset() {
 	*x = SucceedReq{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3703,7 +3557,7 @@ func (x *SucceedReq) String() string {
 func (*SucceedReq) ProtoMessage() {}
 
 func (x *SucceedReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3743,7 +3597,7 @@ type SucceedResp struct {
 
 func (x *SucceedResp) Reset() {
 	*x = SucceedResp{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3755,7 +3609,7 @@ func (x *SucceedResp) String() string {
 func (*SucceedResp) ProtoMessage() {}
 
 func (x *SucceedResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3783,7 +3637,7 @@ type EnrolReq struct {
 
 func (x *EnrolReq) Reset() {
 	*x = EnrolReq{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3649,7 @@ func (x *EnrolReq) String() string {
 func (*EnrolReq) ProtoMessage() {}
 
 func (x *EnrolReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3862,7 +3716,7 @@ type EnrolResp struct {
 
 func (x *EnrolResp) Reset() {
 	*x = EnrolResp{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +3728,7 @@ func (x *EnrolResp) String() string {
 func (*EnrolResp) ProtoMessage() {}
 
 func (x *EnrolResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3938,7 +3792,7 @@ type MarkerReq struct {
 
 func (x *MarkerReq) Reset() {
 	*x = MarkerReq{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3950,7 +3804,7 @@ func (x *MarkerReq) String() string {
 func (*MarkerReq) ProtoMessage() {}
 
 func (x *MarkerReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3987,7 +3841,7 @@ type PeekReq struct {
 
 func (x *PeekReq) Reset() {
 	*x = PeekReq{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +3853,7 @@ func (x *PeekReq) String() string {
 func (*PeekReq) ProtoMessage() {}
 
 func (x *PeekReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4033,7 +3887,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4045,7 +3899,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4072,7 +3926,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +3938,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4105,7 +3959,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4117,7 +3971,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4154,7 +4008,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4166,7 +4020,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4201,7 +4055,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4213,7 +4067,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4249,7 +4103,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4115,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4295,7 +4149,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4307,7 +4161,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4335,7 +4189,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4347,7 +4201,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4229,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4387,7 +4241,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4435,7 +4289,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[70]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4301,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[70]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4528,7 +4382,7 @@ type DetourReq struct {
 
 func (x *DetourReq) Reset() {
 	*x = DetourReq{}
-	mi := &file_wire_peer_proto_msgTypes[71]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4540,7 +4394,7 @@ func (x *DetourReq) String() string {
 func (*DetourReq) ProtoMessage() {}
 
 func (x *DetourReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[71]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4592,7 +4446,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[72]
+	mi := &file_wire_peer_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4604,7 +4458,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[72]
+	mi := &file_wire_peer_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4705,7 +4559,7 @@ type ExternalCaller struct {
 
 func (x *ExternalCaller) Reset() {
 	*x = ExternalCaller{}
-	mi := &file_wire_peer_proto_msgTypes[73]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4717,7 +4571,7 @@ func (x *ExternalCaller) String() string {
 func (*ExternalCaller) ProtoMessage() {}
 
 func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[73]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4797,7 +4651,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[74]
+	mi := &file_wire_peer_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4809,7 +4663,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[74]
+	mi := &file_wire_peer_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5079,7 +4933,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\tLoginResp\x123\n" +
 	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12*\n" +
 	"\x05login\x18\x02 \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12\x15\n" +
-	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"\x86\x04\n" +
+	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"\xb7\x03\n" +
 	"\x0fConnectionState\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -5092,16 +4946,13 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\acursors\x18\b \x03(\v2\x15.baton.wire.v1.CursorR\acursors\x12\x12\n" +
 	"\x04live\x18\t \x01(\fR\x04live\x12\x19\n" +
 	"\bhas_live\x18\n" +
-	" \x01(\bR\ahasLive\x124\n" +
-	"\astreams\x18\f \x03(\v2\x1a.baton.wire.v1.StreamStateR\astreams\x12;\n" +
-	"\vconnections\x18\x0f \x03(\v2\x19.baton.wire.v1.ConnectionR\vconnections\x12#\n" +
-	"\rstreams_since\x18\x10 \x01(\x04R\fstreamsSince\x121\n" +
-	"\x05batch\x18P \x03(\v2\x1b.baton.wire.v1.BatchedStateR\x05batchJ\x04\b\v\x10\f\"\x95\x01\n" +
+	" \x01(\bR\ahasLive\x12;\n" +
+	"\vconnections\x18\x0f \x03(\v2\x19.baton.wire.v1.ConnectionR\vconnections\x121\n" +
+	"\x05batch\x18P \x03(\v2\x1b.baton.wire.v1.BatchedStateR\x05batchJ\x04\b\v\x10\fJ\x04\b\f\x10\rJ\x04\b\x10\x10\x11\"v\n" +
 	"\fBatchedState\x121\n" +
 	"\x05pivot\x18\x01 \x01(\v2\x1b.baton.wire.v1.BatchedPivotR\x05pivot\x12\x12\n" +
 	"\x04live\x18\x02 \x01(\fR\x04live\x12\x19\n" +
-	"\bhas_live\x18\x03 \x01(\bR\ahasLive\x12#\n" +
-	"\rstreams_since\x18\x04 \x01(\x04R\fstreamsSince\"\xd0\x01\n" +
+	"\bhas_live\x18\x03 \x01(\bR\ahasLiveJ\x04\b\x04\x10\x05\"\xd0\x01\n" +
 	"\n" +
 	"Connection\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\fR\x06client\x12\x1a\n" +
@@ -5114,20 +4965,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06Cursor\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\fR\x06client\x12\x1a\n" +
 	"\banswered\x18\x02 \x01(\x04R\banswered\x12\x1b\n" +
-	"\tpush_sent\x18\x03 \x01(\x04R\bpushSent\"\xa4\x02\n" +
-	"\vStreamState\x12\x16\n" +
-	"\x06client\x18\x01 \x01(\fR\x06client\x12\x16\n" +
-	"\x06stream\x18\x02 \x01(\x04R\x06stream\x12\x16\n" +
-	"\x06method\x18\x03 \x01(\tR\x06method\x12\x1a\n" +
-	"\bargument\x18\x04 \x01(\fR\bargument\x12\x14\n" +
-	"\x05acked\x18\x05 \x01(\x04R\x05acked\x12\x16\n" +
-	"\x06cookie\x18\x06 \x01(\fR\x06cookie\x12\x12\n" +
-	"\x04sent\x18\a \x01(\x04R\x04sent\x12\x16\n" +
-	"\x06unread\x18\b \x01(\fR\x06unread\x12\x14\n" +
-	"\x05ended\x18\t \x01(\bR\x05ended\x12'\n" +
-	"\x04code\x18\n" +
-	" \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
-	"\amessage\x18\v \x01(\tR\amessage\"\xde\x01\n" +
+	"\tpush_sent\x18\x03 \x01(\x04R\bpushSent\"\xde\x01\n" +
 	"\tTransport\x12\x1c\n" +
 	"\n" +
 	"min_rtt_us\x18\x01 \x01(\x04R\bminRttUs\x12&\n" +
@@ -5297,7 +5135,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -5341,121 +5179,118 @@ var file_wire_peer_proto_goTypes = []any{
 	(*BatchedState)(nil),    // 39: baton.wire.v1.BatchedState
 	(*Connection)(nil),      // 40: baton.wire.v1.Connection
 	(*Cursor)(nil),          // 41: baton.wire.v1.Cursor
-	(*StreamState)(nil),     // 42: baton.wire.v1.StreamState
-	(*Transport)(nil),       // 43: baton.wire.v1.Transport
-	(*StateHashReq)(nil),    // 44: baton.wire.v1.StateHashReq
-	(*StateHashResp)(nil),   // 45: baton.wire.v1.StateHashResp
-	(*MoveOffer)(nil),       // 46: baton.wire.v1.MoveOffer
-	(*MoveAnswer)(nil),      // 47: baton.wire.v1.MoveAnswer
-	(*ConfirmReq)(nil),      // 48: baton.wire.v1.ConfirmReq
-	(*ConfirmResp)(nil),     // 49: baton.wire.v1.ConfirmResp
-	(*RenewReq)(nil),        // 50: baton.wire.v1.RenewReq
-	(*RenewResp)(nil),       // 51: baton.wire.v1.RenewResp
-	(*PromiseReq)(nil),      // 52: baton.wire.v1.PromiseReq
-	(*PromiseResp)(nil),     // 53: baton.wire.v1.PromiseResp
-	(*WhereReq)(nil),        // 54: baton.wire.v1.WhereReq
-	(*WhereResp)(nil),       // 55: baton.wire.v1.WhereResp
-	(*SucceedReq)(nil),      // 56: baton.wire.v1.SucceedReq
-	(*SucceedResp)(nil),     // 57: baton.wire.v1.SucceedResp
-	(*EnrolReq)(nil),        // 58: baton.wire.v1.EnrolReq
-	(*EnrolResp)(nil),       // 59: baton.wire.v1.EnrolResp
-	(*MarkerReq)(nil),       // 60: baton.wire.v1.MarkerReq
-	(*PeekReq)(nil),         // 61: baton.wire.v1.PeekReq
-	(*MarkerResp)(nil),      // 62: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 63: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 64: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 65: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 66: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 67: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 68: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 69: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 70: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 71: baton.wire.v1.CallReq
-	(*DetourReq)(nil),       // 72: baton.wire.v1.DetourReq
-	(*NodeCall)(nil),        // 73: baton.wire.v1.NodeCall
-	(*ExternalCaller)(nil),  // 74: baton.wire.v1.ExternalCaller
-	(*CallResp)(nil),        // 75: baton.wire.v1.CallResp
-	(Code)(0),               // 76: baton.wire.v1.Code
-	(*Command)(nil),         // 77: baton.wire.v1.Command
-	(*Result)(nil),          // 78: baton.wire.v1.Result
-	(*Migration)(nil),       // 79: baton.wire.v1.Migration
-	(*PlannedMove)(nil),     // 80: baton.wire.v1.PlannedMove
-	(*Endpoint)(nil),        // 81: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 82: baton.wire.v1.MoveIdle
-	(*AttemptRef)(nil),      // 83: baton.wire.v1.AttemptRef
-	(*Location)(nil),        // 84: baton.wire.v1.Location
-	(Permission)(0),         // 85: baton.wire.v1.Permission
-	(*Login)(nil),           // 86: baton.wire.v1.Login
-	(*BatchedPivot)(nil),    // 87: baton.wire.v1.BatchedPivot
-	(*Owner)(nil),           // 88: baton.wire.v1.Owner
-	(Reason)(0),             // 89: baton.wire.v1.Reason
-	(*Succession)(nil),      // 90: baton.wire.v1.Succession
-	(*ReadMarker)(nil),      // 91: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 92: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 93: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 94: baton.wire.v1.Grant
-	(*Reply)(nil),           // 95: baton.wire.v1.Reply
+	(*Transport)(nil),       // 42: baton.wire.v1.Transport
+	(*StateHashReq)(nil),    // 43: baton.wire.v1.StateHashReq
+	(*StateHashResp)(nil),   // 44: baton.wire.v1.StateHashResp
+	(*MoveOffer)(nil),       // 45: baton.wire.v1.MoveOffer
+	(*MoveAnswer)(nil),      // 46: baton.wire.v1.MoveAnswer
+	(*ConfirmReq)(nil),      // 47: baton.wire.v1.ConfirmReq
+	(*ConfirmResp)(nil),     // 48: baton.wire.v1.ConfirmResp
+	(*RenewReq)(nil),        // 49: baton.wire.v1.RenewReq
+	(*RenewResp)(nil),       // 50: baton.wire.v1.RenewResp
+	(*PromiseReq)(nil),      // 51: baton.wire.v1.PromiseReq
+	(*PromiseResp)(nil),     // 52: baton.wire.v1.PromiseResp
+	(*WhereReq)(nil),        // 53: baton.wire.v1.WhereReq
+	(*WhereResp)(nil),       // 54: baton.wire.v1.WhereResp
+	(*SucceedReq)(nil),      // 55: baton.wire.v1.SucceedReq
+	(*SucceedResp)(nil),     // 56: baton.wire.v1.SucceedResp
+	(*EnrolReq)(nil),        // 57: baton.wire.v1.EnrolReq
+	(*EnrolResp)(nil),       // 58: baton.wire.v1.EnrolResp
+	(*MarkerReq)(nil),       // 59: baton.wire.v1.MarkerReq
+	(*PeekReq)(nil),         // 60: baton.wire.v1.PeekReq
+	(*MarkerResp)(nil),      // 61: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 62: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 63: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 64: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 65: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 66: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 67: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 68: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 69: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 70: baton.wire.v1.CallReq
+	(*DetourReq)(nil),       // 71: baton.wire.v1.DetourReq
+	(*NodeCall)(nil),        // 72: baton.wire.v1.NodeCall
+	(*ExternalCaller)(nil),  // 73: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 74: baton.wire.v1.CallResp
+	(Code)(0),               // 75: baton.wire.v1.Code
+	(*Command)(nil),         // 76: baton.wire.v1.Command
+	(*Result)(nil),          // 77: baton.wire.v1.Result
+	(*Migration)(nil),       // 78: baton.wire.v1.Migration
+	(*PlannedMove)(nil),     // 79: baton.wire.v1.PlannedMove
+	(*Endpoint)(nil),        // 80: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 81: baton.wire.v1.MoveIdle
+	(*AttemptRef)(nil),      // 82: baton.wire.v1.AttemptRef
+	(*Location)(nil),        // 83: baton.wire.v1.Location
+	(Permission)(0),         // 84: baton.wire.v1.Permission
+	(*Login)(nil),           // 85: baton.wire.v1.Login
+	(*BatchedPivot)(nil),    // 86: baton.wire.v1.BatchedPivot
+	(*Owner)(nil),           // 87: baton.wire.v1.Owner
+	(Reason)(0),             // 88: baton.wire.v1.Reason
+	(*Succession)(nil),      // 89: baton.wire.v1.Succession
+	(*ReadMarker)(nil),      // 90: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 91: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 92: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 93: baton.wire.v1.Grant
+	(*Reply)(nil),           // 94: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	76, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	75, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	76, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	77, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	78, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	77, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
-	79, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	80, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
-	79, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	81, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	80, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
-	79, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	80, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
-	79, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	75, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	76, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	77, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	76, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	78, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	79, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
+	78, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	80, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	79, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
+	78, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	79, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
+	78, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
 	40, // 16: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	79, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	76, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	82, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	83, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
-	84, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
-	85, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
-	84, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
-	86, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
+	78, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	75, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	81, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	82, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
+	83, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
+	84, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
+	83, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
+	85, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
 	41, // 25: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
-	42, // 26: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
-	40, // 27: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
-	39, // 28: baton.wire.v1.ConnectionState.batch:type_name -> baton.wire.v1.BatchedState
-	87, // 29: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
-	43, // 30: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	76, // 31: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	88, // 32: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	88, // 33: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	89, // 34: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
-	0,  // 35: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
-	46, // 36: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
-	47, // 37: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	76, // 38: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	76, // 39: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	90, // 40: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
-	91, // 41: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	78, // 42: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	66, // 43: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	92, // 44: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	93, // 45: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	93, // 46: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	73, // 47: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	73, // 48: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	71, // 49: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
-	74, // 50: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	94, // 51: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	95, // 52: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	95, // 53: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	54, // [54:54] is the sub-list for method output_type
-	54, // [54:54] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	40, // 26: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
+	39, // 27: baton.wire.v1.ConnectionState.batch:type_name -> baton.wire.v1.BatchedState
+	86, // 28: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
+	42, // 29: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
+	87, // 30: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	87, // 31: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	88, // 32: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	0,  // 33: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
+	45, // 34: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
+	46, // 35: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
+	75, // 36: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	75, // 37: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	89, // 38: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
+	90, // 39: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	77, // 40: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	65, // 41: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	91, // 42: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	92, // 43: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	92, // 44: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	72, // 45: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	72, // 46: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	70, // 47: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
+	73, // 48: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	93, // 49: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	94, // 50: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	94, // 51: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -5478,7 +5313,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   75,
+			NumMessages:   74,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

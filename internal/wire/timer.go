@@ -25,6 +25,11 @@ func (id *TimerID) Equal(other *TimerID) bool { return id.Compare(other) == 0 }
 // IsTask reports whether the timer holds a task.
 func (id *TimerID) IsTask() bool { return id.GetKind() == TimerKind_TIMER_KIND_TASK }
 
+// IsStream reports whether the timer holds a stream.
+func (id *TimerID) IsStream() bool {
+	return id.GetKind() == TimerKind_TIMER_KIND_STREAM || id.GetKind() == TimerKind_TIMER_KIND_APP_STREAM
+}
+
 // IsWork reports whether the timer holds an alarm or a task.
 func (id *TimerID) IsWork() bool {
 	return id.GetKind() == TimerKind_TIMER_KIND_ALARM || id.GetKind() == TimerKind_TIMER_KIND_APP_ALARM || id.IsTask()
@@ -32,7 +37,11 @@ func (id *TimerID) IsWork() bool {
 
 // BelongsToApp reports whether an app runs the timer's handlers.
 func (id *TimerID) BelongsToApp() bool {
-	return id.GetKind() == TimerKind_TIMER_KIND_APP_ALARM || id.IsTask() && IsAppTask(id.GetName())
+	switch id.GetKind() {
+	case TimerKind_TIMER_KIND_APP_ALARM, TimerKind_TIMER_KIND_APP_STREAM:
+		return true
+	}
+	return id.IsTask() && IsAppTask(id.GetName())
 }
 
 // ReservedPrefix begins the labels of all timers but the alarms of nodes. Those must not use it, so that labels are unique.
@@ -48,6 +57,8 @@ func (id *TimerID) Label() string {
 		return AppPrefix + id.GetName()
 	case TimerKind_TIMER_KIND_TASK:
 		return ReservedPrefix + "task/" + id.GetName() + "/" + id.GetKey()
+	case TimerKind_TIMER_KIND_STREAM, TimerKind_TIMER_KIND_APP_STREAM:
+		return ReservedPrefix + "stream/" + id.GetName() + "/" + id.GetKey()
 	case TimerKind_TIMER_KIND_RETURNED:
 		return ReservedPrefix + "returned/" + id.GetName()
 	}

@@ -82,10 +82,10 @@ func (s *Session) Collections() (list []*wire.Collection) {
 }
 
 // CollectionCounts returns the number of the session's lists and maps. The first result counts all of them. The second
-// omits the lists in which Baton stores the output of tasks.
+// omits the lists in which Baton stores the output of tasks and streams.
 func (s *Session) CollectionCounts() (all, own int) {
 	for _, l := range s.collections {
-		if !wire.IsOutputList(l.name) {
+		if !wire.IsInternalList(l.name) {
 			own++
 		}
 	}

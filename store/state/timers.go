@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// timers holds the sessions' timers: alarms, tasks, and failed messages that are kept. A timer is identified by its id
+// timers holds the sessions' timers: alarms, tasks, streams, and failed messages that are kept. A timer is identified by its id
 // together with the log position at which it was set. So it takes effect once: running it removes it, and setting it
 // again gives it a new position.
 var timers = table.Declare(&table.Table[wire.Timer]{
@@ -52,6 +52,9 @@ const TimerStateFreeBytes = 384
 func TimerBytes(t *wire.Timer) int {
 	if t == nil {
 		return 0
+	}
+	if t.GetState().GetStream() != nil {
+		return wire.StreamRecordBytes + len(t.GetPayload())
 	}
 	return EntryBytes(t.GetId().GetName(), t.GetPayload()) + len(t.GetId().GetKey()) + max(0, proto.Size(t.GetState())-TimerStateFreeBytes)
 }

@@ -112,13 +112,14 @@ type clientMeter struct{ caller *admission.Caller }
 
 func (m clientMeter) AwaitFrame(ctx context.Context, f *wire.ClientFrame) error {
 	work, req := admission.WorkQuery, f.GetRequest()
-	if req != nil || f.GetSignal() != nil {
+	message := f.GetStreamInput().GetMessage()
+	if req != nil || f.GetSignal() != nil || f.GetStreamInput() != nil {
 		m.caller.Use()
 	}
-	if f.GetCancel() != nil || req != nil && !req.GetReadOnly() {
+	if f.GetCancel() != nil || len(message) > 0 || req != nil && !req.GetReadOnly() {
 		work = admission.WorkCall
 	}
-	return m.caller.Await(ctx, work+len(req.GetPayload())+len(f.GetSignal().GetPayload()))
+	return m.caller.Await(ctx, work+len(req.GetPayload())+len(f.GetSignal().GetPayload())+len(message))
 }
 
 func (m clientMeter) ChargeResponse(bytes int) { m.caller.Charge(admission.WorkOfReading(bytes)) }
