@@ -28,6 +28,8 @@ type TypedTask[In any] struct {
 // or the loss of its node, until an attempt succeeds or the attempts are used up. A node that shuts
 // down lets its attempts finish for Config.TaskGrace.
 //
+// An attempt whose context has ended before run returns has failed, also if run returns nil. Its result is dropped.
+//
 // run is not retried if its error is [Permanent], or is or wraps a refusal that another attempt would meet again, such
 // as [baton.CodeValueTooLarge]. docs/reference/errors.md lists those codes.
 //

@@ -182,6 +182,44 @@ func TestCancellationEndsASilentTask(t *testing.T) {
 	})
 }
 
+// The task returns nil when its context ends, as much Go code does.
+func TestTaskThatWasCutOffHasNotSucceeded(t *testing.T) {
+	work := func(t *server.TaskCtx, n int) (string, error) {
+		result, err := count(t, n)
+		if t.Err() != nil {
+			return "cut off", nil
+		}
+		return result, err
+	}
+	for name, cutOff := range map[string]func(*app, *counter, *batontest.Session){
+		"timeout": func(a *app, _ *counter, _ *batontest.Session) { a.Advance(3 * time.Second) },
+		"crash":   func(a *app, _ *counter, s *batontest.Session) { a.CrashOwner(s.ID()) },
+		"cancellation": func(a *app, c *counter, s *batontest.Session) {
+			a.do(s, func(tx *server.Tx) error {
+				c.task.Cancel(tx)
+				return c.task.Start(tx, 8)
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var c counter
+			timeout := time.Minute
+			if name == "timeout" {
+				timeout = 6500 * time.Millisecond
+			}
+			run(t, c.register(work, server.TaskTimeout(timeout)), func(t *testing.T, a *app) {
+				s := a.open("s")
+				a.do(s, c.start(8))
+				a.Advance(4500 * time.Millisecond)
+				cutOff(a, &c, s)
+				a.AwaitTasks("s")
+				a.wantJournal("s", "counted 8 ok")
+				wantNumbers(t, s, 8)
+			})
+		})
+	}
+}
+
 func TestTaskFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		work     func(*server.TaskCtx) (string, error)
@@ -192,6 +230,15 @@ func TestTaskFailures(t *testing.T) {
 		"permanent": {func(*server.TaskCtx) (string, error) { return "", server.Permanent(baton.AppError("no", "")) }, 1, " application_error"},
 		"panic":     {func(*server.TaskCtx) (string, error) { panic("on purpose") }, 3, " handler_panic"},
 		"timeout":   {func(t *server.TaskCtx) (string, error) { <-t.Done(); return "", t.Err() }, 3, " task_lost"},
+		"returns nil at its timeout": {func(t *server.TaskCtx) (string, error) {
+			<-t.Done()
+			return "cut off", nil
+		}, 3, " task_lost"},
+		"returns nil at its deadline": {func(t *server.TaskCtx) (string, error) {
+			deadline, _ := t.Deadline()
+			time.Sleep(time.Until(deadline)) // as on a socket with that deadline: t may not have ended yet
+			return "cut off", nil
+		}, 3, " task_lost"},
 		"ignores its context": {func(*server.TaskCtx) (string, error) {
 			time.Sleep(time.Hour)
 			return "late", nil

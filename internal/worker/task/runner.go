@@ -211,8 +211,11 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 
 	endRun := r.beginRun(a)
 	result, err := r.callFunction(a, def)
-	if err != nil && context.Cause(timed) == error(errTimedOut) && !errors.As(err, new(LostError)) && !isPostponed(err) {
-		err = errTimedOut
+	// An attempt that was cut off has failed, whatever its function returns (T3). Much code returns nil when its context
+	// ends, and half of the work would then pass for the task's result. An app's attempt that was lost or postponed keeps
+	// that error, which decides whether the attempt counts.
+	if cause := findCutOff(timed); cause != nil && !errors.As(err, new(LostError)) && !isPostponed(err) {
+		err = cause
 	}
 	endSpan(err)
 	endRun(err)
@@ -237,6 +240,18 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	default:
 		r.ok.Add(1)
 	}
+}
+
+// findCutOff returns why an attempt was cut off, or nil if it may still run. It also compares the deadline with the
+// clock, because a socket with that deadline may time out before the context does.
+func findCutOff(attempt context.Context) error {
+	if cause := context.Cause(attempt); cause != nil {
+		return cause
+	}
+	if deadline, _ := attempt.Deadline(); time.Until(deadline) <= 0 {
+		return errTimedOut
+	}
+	return nil
 }
 
 func isPostponed(err error) bool { return errors.As(err, new(PostponedError)) }

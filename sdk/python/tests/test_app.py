@@ -1,16 +1,20 @@
 """The rules of the app protocol that have no test vector, against a scripted node."""
 
 import asyncio
+import json
 import ssl
 import subprocess
+from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
 from peer import connected, listen
 from pydantic import BaseModel, Field
+from websockets.exceptions import ConnectionClosed
 
 import baton
 from baton._state import Cache
+from baton.testing._app import LocalApp
 
 
 class Address(BaseModel):
@@ -353,6 +357,69 @@ async def test_leaving_app_finishes_its_tasks():
         assert (await peer.receive())["type"] == "result"
         await leaving
         assert peer.socket.close_code == 1000
+
+
+@pytest.mark.parametrize("cause", ["cancel", "lost connection", "end of grace"])
+async def test_task_that_swallows_its_cancellation_has_no_result(cause):
+    started, returned = asyncio.Event(), asyncio.Event()
+
+    async def patient(t) -> str:
+        started.set()
+        with suppress(asyncio.CancelledError):
+            await asyncio.Future()
+        returned.set()
+        return "cut off"
+
+    async with listen() as node, baton.serve(declare("task", patient), nodes=node.url, token="t", grace=0) as app:
+        peer = await (await node.accept()).greet()
+        await peer.send(peer.task("patient"))
+        await started.wait()
+        if cause == "cancel":
+            await peer.send({"type": "cancel", "id": 1})
+        elif cause == "lost connection":
+            await peer.send({"type": "error", "code": "shutting_down", "message": ""})
+        else:
+            await app.__aexit__()
+        await returned.wait()
+        await app.__aexit__()
+        with pytest.raises(ConnectionClosed):
+            while True:
+                assert (await peer.receive())["type"] != "result"
+
+
+def test_task_that_swallows_the_end_of_its_event_loop_has_not_succeeded():
+    """The test kit's connection outlives an event loop."""
+    sent = []
+
+    async def patient(t) -> str:
+        with suppress(asyncio.CancelledError):
+            await asyncio.Future()
+        return "cut off"
+
+    async def start():
+        app = LocalApp(0, [declare("task", patient)], sent.append)
+        app.receive({"type": "task", "id": 1, "session": "s:1", "name": "patient", "input": None, "attempt": 1})
+        await asyncio.sleep(0)  # lets the task begin
+
+    asyncio.run(start())
+    assert ["error" in json.loads(message) for message in sent] == [True]
+
+
+async def test_task_may_handle_the_failure_of_its_task_group():
+    """Before Python 3.13, that leaves the asyncio task marked as cancelling."""
+
+    async def fail():
+        raise ValueError
+
+    async def recover(t) -> str:
+        with suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fail())
+        return "recovered"
+
+    async with connected(declare("task", recover)) as peer:
+        await peer.send(peer.task("recover"))
+        assert (await peer.receive())["reply"] == "recovered"
 
 
 def test_cache_is_bounded():

@@ -201,7 +201,7 @@ export interface TaskMembers<Checkpoint, S> {
   readonly idempotencyKey: string
   /** The attempt's span as a W3C traceparent, if the node traces. */
   readonly traceparent?: string | undefined
-  /** Aborts when the task is cancelled or times out, or the connection to its node ends. */
+  /** Aborts when the task is cancelled or times out, or the connection to its node ends. The result is then dropped. */
   readonly signal: AbortSignal
   /** The last checkpoint of the earlier attempts, if any. */
   readonly resume: Checkpoint | undefined

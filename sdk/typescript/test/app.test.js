@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
 import { defineSession, serve, task } from 'baton-sdk'
 import { StateCache } from '../dist/cache.js'
@@ -261,6 +262,35 @@ test('a leaving app finishes its tasks', async t => {
   assert.equal((await peer.receive()).reply, 'done')
   await closed
 })
+
+for (const [cause, cutOff] of Object.entries({
+  'the node cancels it': ({ peer }) => peer.send({ type: 'cancel', id: 100 }),
+  'the connection ends': ({ peer }) => peer.send({ type: 'error', code: 'shutting_down', message: '' }),
+  'the grace period ends': ({ app }) => app.close(),
+})) {
+  test(`a task that returns when ${cause} has no result`, async t => {
+    const started = gate()
+    const returned = gate()
+    const patient = async ({ signal }) => {
+      started.open()
+      await once(signal, 'abort')
+      returned.open()
+      return 'cut off'
+    }
+    const { peer, app } = await connectApp(t, defineSession({ tasks: { patient } }))
+    const sent = []
+    peer.socket.on('message', data => sent.push(...JSON.parse(data)))
+    peer.send({ type: 'task', id: 100, session: 's:1', name: 'patient', attempt: 1 })
+    await started
+    cutOff({ peer, app })
+    await returned
+    await Promise.all([app.close(), peer.closed])
+    assert.equal(
+      sent.find(message => message.type === 'result'),
+      undefined,
+    )
+  })
+}
 
 test('the app connects to the announced nodes, and once to a node with two addresses', async t => {
   const [a, b, alias] = [await listen(t), await listen(t), await listen(t)]

@@ -384,6 +384,7 @@ class Task(Reader, Generic[S]):
     """One attempt of a task. It runs beside the session, which may change between any two of its reads.
 
     The attempt gets asyncio.CancelledError when the task is cancelled or times out, or the connection to its node ends.
+    It has then failed, also if it catches that error and returns.
     """
 
     __slots__ = ("_ledger",)

@@ -1,5 +1,8 @@
 """The execution of one run, or of one attempt of a task."""
 
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from ._context import Applicant, Login, StateNeeded, Task, Tx, View, check_size, claims_of
@@ -90,7 +93,8 @@ async def run_attempt(definition: Definition, task: Message, exchange: Exchange)
     handler = definition.find("task", task["name"])
     arguments = _decode_task_input(handler, task.get("input"))
     context: Task[Any] = Task(definition, task, exchange)
-    result = await handler.function(context, *arguments)
+    with _failing_if_loop_ends():
+        result = await handler.function(context, *arguments)
     try:
         exchange.check_awaited()
         context._ledger.check_sent(result, "result")
@@ -98,6 +102,24 @@ async def run_attempt(definition: Definition, task: Message, exchange: Exchange)
     except (RuntimeError, ValueError) as error:
         raise PermanentError(str(error)) from error
     return b'{"type":"result","id":%d,"reply":%b}' % (exchange.id, reply)
+
+
+@contextmanager
+def _failing_if_loop_ends() -> Iterator[None]:
+    """Raises CancelledError after the block if all tasks of the event loop were cancelled meanwhile.
+
+    asyncio.run cancels them at its end, and the node does not know of that. If the block swallows the cancellation, its
+    partial result must not pass for a success. So an idle task stands by as a witness. Task.cancelling would not do:
+    before Python 3.13 it stays set after a TaskGroup has failed.
+    """
+    never = asyncio.get_running_loop().create_future()
+    witness = asyncio.create_task(asyncio.wait_for(never, None))
+    try:
+        yield
+        if never.cancelled() or witness.cancelled():
+            raise asyncio.CancelledError
+    finally:
+        witness.cancel()
 
 
 def _decode_task_input(handler: Handler, input: Any) -> tuple[Any, ...]:
