@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/test/damage"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
 )

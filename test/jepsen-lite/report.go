@@ -11,8 +11,8 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 )
 

@@ -8,10 +8,10 @@ import (
 	"regexp"
 	"sync"
 
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 )
 
 // The nemesis's hand on supervisors, and what they must never do.

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/gateway/redis"
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 	"github.com/baton-cluster/baton/test/resp"
 )
 

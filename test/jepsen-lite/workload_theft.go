@@ -14,10 +14,10 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 )
 
 // Theft: a client without any right to a session tries to reach it, with wrong

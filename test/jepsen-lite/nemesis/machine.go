@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 )
 
 // Faults of a node's disk and of clocks.

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 )
 
 func TestPlan(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 )
 
 // ownedWorld is a world in which sessions move, and whose leader changes when it is isolated.

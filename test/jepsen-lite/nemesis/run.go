@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
-	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 )
 
 // World is what faults act on. Node numbers start at 0. Methods may be called

@@ -8,6 +8,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 )
 
 // firewall is a table in the namespace of the process. It sees what comes in from
@@ -50,7 +52,7 @@ const (
 	flagACK = 0x10
 )
 
-func (f *firewall) drop(rules []Rule) error {
+func (f *firewall) drop(rules []mesh.Rule) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c, err := nftables.New()
@@ -60,14 +62,14 @@ func (f *firewall) drop(rules []Rule) error {
 	for _, chain := range f.chains { // all in one transaction
 		c.FlushChain(chain)
 		for _, r := range rules {
-			c.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: append(r.conditions(), &expr.Verdict{Kind: expr.VerdictDrop})})
+			c.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: append(conditionsOf(r), &expr.Verdict{Kind: expr.VerdictDrop})})
 		}
 	}
 	return c.Flush()
 }
 
-// conditions returns the expressions that select the rule's packets.
-func (r Rule) conditions() []expr.Any {
+// conditionsOf returns the expressions that select the rule's packets.
+func conditionsOf(r mesh.Rule) []expr.Any {
 	var all []expr.Any
 	equals := func(header expr.PayloadBase, offset uint32, want []byte) {
 		all = append(all,

@@ -18,6 +18,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 )
 
 // Enter runs the program again, with args, in a network namespace of its own, and
@@ -203,7 +205,7 @@ func (n *Net) Join(name string) (back func() error, err error) {
 }
 
 // Drop has the firewall drop every packet that a rule selects, and no other.
-func (n *Net) Drop(rules []Rule) error { return n.fw.drop(rules) }
+func (n *Net) Drop(rules []mesh.Rule) error { return n.fw.drop(rules) }
 
 // Close lets the namespaces go. Processes in them keep theirs.
 func (n *Net) Close() {

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"net/netip"
 	"os/exec"
+
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 )
 
 var errNone = errors.New("this system has no network namespaces")
@@ -22,5 +24,5 @@ func New(map[string]netip.Addr, []netip.Addr, netip.Addr) (*Net, error) { return
 func (n *Net) SetLink(string, bool) error        { return errNone }
 func (n *Net) Do(string, func() error) error     { return errNone }
 func (n *Net) Join(string) (func() error, error) { return nil, errNone }
-func (n *Net) Drop([]Rule) error                 { return errNone }
+func (n *Net) Drop([]mesh.Rule) error            { return errNone }
 func (n *Net) Close()                            {}

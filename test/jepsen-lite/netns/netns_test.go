@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 )
 
 // envInside marks the process that runs in the namespace.
@@ -99,11 +101,11 @@ func inside(t *testing.T) {
 	deliver(a, "there")
 	deliver(hub, "back")
 	for _, closed := range []*net.UDPConn{a, hub} {
-		open, rule := hub, Rule{From: hostA, To: proxyB}
+		open, rule := hub, mesh.Rule{From: hostA, To: proxyB}
 		if closed == hub {
-			open, rule = a, Rule{From: proxyB, To: hostA}
+			open, rule = a, mesh.Rule{From: proxyB, To: hostA}
 		}
-		if err := n.Drop([]Rule{rule}); err != nil {
+		if err := n.Drop([]mesh.Rule{rule}); err != nil {
 			t.Fatal(err)
 		}
 		for range 10 {
@@ -172,7 +174,7 @@ func checkClosedPort(t *testing.T, n *Net) {
 		return err == nil
 	}
 	for _, newOnly := range []bool{true, false} {
-		must(n.Drop([]Rule{{From: hostA, To: proxyB, Port: 7002, NewOnly: newOnly}}))
+		must(n.Drop([]mesh.Rule{{From: hostA, To: proxyB, Port: 7002, NewOnly: newOnly}}))
 		if _, err := dial(closed, near); err == nil {
 			t.Errorf("new only %v: the closed port was dialled", newOnly)
 		}

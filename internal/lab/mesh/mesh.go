@@ -32,8 +32,6 @@ import (
 	"net/netip"
 	"sync"
 	"time"
-
-	"github.com/baton-cluster/baton/test/jepsen-lite/netns"
 )
 
 // Sizes and limits.
@@ -54,7 +52,7 @@ type Config struct {
 	// random loopback ones; see Hosts and Own. Drop then blocks directions and
 	// closes TCP ports. Each call has all rules.
 	Net  *[3]byte
-	Drop func([]netns.Rule) error
+	Drop func([]Rule) error
 }
 
 // Hosts are the addresses of nodes and clients in net, by name.
@@ -282,7 +280,7 @@ func (m *Mesh) drop(from, to string, p Policy) {
 		return
 	}
 	m.dropped[k] = p
-	var rules []netns.Rule
+	var rules []Rule
 	for k, p := range m.dropped {
 		rules = append(rules, m.rules(k[0], k[1], p)...)
 	}
@@ -293,22 +291,22 @@ func (m *Mesh) drop(from, to string, p Policy) {
 
 // rules returns the firewall's rules for a policy of from→to. Packets travel from the sender to the receiver's
 // proxy and on, or, as answers do, through the sender's proxy. The proxies close UDP ports themselves.
-func (m *Mesh) rules(from, to string, p Policy) (rules []netns.Rule) {
+func (m *Mesh) rules(from, to string, p Policy) (rules []Rule) {
 	hosts := Hosts(m.net, m.cfg.Nodes, m.cfg.Clients)
 	for i := range m.cfg.Nodes {
 		proxy := m.ip(publicNode + i)
 		if from == Node(i) && p.Blocked {
-			rules = append(rules, netns.Rule{From: proxy, To: hosts[to]})
+			rules = append(rules, Rule{From: proxy, To: hosts[to]})
 		}
 		if to != Node(i) {
 			continue
 		}
 		if p.Blocked {
-			rules = append(rules, netns.Rule{From: hosts[from], To: proxy})
+			rules = append(rules, Rule{From: hosts[from], To: proxy})
 		}
 		for _, number := range m.streamPorts() {
 			if port := m.portOf(number); (p.Closed|p.ClosedToNew)&port != 0 {
-				rules = append(rules, netns.Rule{From: hosts[from], To: proxy, Port: uint16(number), NewOnly: p.Closed&port == 0})
+				rules = append(rules, Rule{From: hosts[from], To: proxy, Port: uint16(number), NewOnly: p.Closed&port == 0})
 			}
 		}
 	}

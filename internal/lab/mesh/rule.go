@@ -1,8 +1,8 @@
-package netns
+package mesh
 
 import "net/netip"
 
-// Rule selects packets that the firewall drops.
+// Rule selects packets that a firewall drops; see Config.Drop.
 type Rule struct {
 	From, To netip.Addr
 	// Port, if not 0, limits the rule to TCP segments for this port.
