@@ -17,8 +17,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/baton-cluster/baton/cli/extras"
 	"github.com/baton-cluster/baton/internal/lab/checker"
-	"github.com/baton-cluster/baton/internal/lab/commands"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
@@ -28,7 +28,7 @@ const runAsBaton = "TEST_RUN_AS_BATON"
 
 func TestMain(m *testing.M) {
 	systemDataDir = filepath.Join(os.DevNull, "baton") // so that no command finds a real node of this machine
-	commands.Register()
+	extras.Register()
 	if os.Getenv(runAsBaton) != "" {
 		Main(nil)
 		return

@@ -1,6 +1,6 @@
-// Package commands has the flags and the output of the commands new, demo, bench, drill and test-engine.
-// Packages scaffold, demo and testengine do their work.
-package commands
+// Package extras has the commands of bin/baton that package cli leaves out, so that a program links them only if it wants
+// them: new, demo, bench, drill and test-engine.
+package extras
 
 import (
 	"errors"

@@ -3,13 +3,13 @@ package main
 
 import (
 	"github.com/baton-cluster/baton/cli"
-	"github.com/baton-cluster/baton/internal/lab/commands"
+	"github.com/baton-cluster/baton/cli/extras"
 )
 
 // version is set by the build: -ldflags "-X main.version=…".
 var version string
 
 func main() {
-	commands.Register()
+	extras.Register()
 	cli.Main(nil, cli.Version(version))
 }
