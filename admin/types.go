@@ -286,7 +286,8 @@ type MigrationInfo struct {
 	Parts *PauseParts `json:"parts,omitempty"`
 	// Connections lists the clients' connections at the source. It is set together with Parts.
 	Connections []MovedConnection `json:"connections,omitempty"`
-	// Steps is filled while the migration runs, and in the response to Migrate.
+	// Steps is filled in the response to Migrate. In Migrations, only the leader fills it: for the migrations that run, and
+	// for the last 50 that have ended in its term.
 	Steps    []MigrationStep   `json:"steps"`
 	Priority uint32            `json:"priority,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"` // the requester's

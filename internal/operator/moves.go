@@ -128,13 +128,17 @@ func (o *Operator) reportInfo(r migrate.Report) admin.MigrationInfo {
 }
 
 // listMigrations returns the migrations in the log, newest first. For a running migration it
-// returns the director's more detailed report.
+// returns the director's more detailed report, and for one that has just ended it adds the steps.
 func (o *Operator) listMigrations(_ context.Context, req admin.MigrationsReq) ([]admin.MigrationInfo, error) {
 	req.Limit = limitOrAll(req.Limit)
 	active := map[uint64]migrate.Report{}
 	running := o.cfg.Director.ActiveMoves()
 	for _, r := range running {
 		active[r.Migration] = r
+	}
+	ended := map[uint64]migrate.Report{}
+	for _, r := range o.cfg.Director.EndedMoves() {
+		ended[r.Migration] = r
 	}
 	var rows []*wire.Migration
 	o.cfg.State.View(func(st *store.Reader) { rows = st.Migrations(req.Limit) })
@@ -143,6 +147,8 @@ func (o *Operator) listMigrations(_ context.Context, req admin.MigrationsReq) ([
 		info := o.migrationInfo(m)
 		if r, ok := active[m.GetId()]; ok {
 			info = o.reportInfo(r)
+		} else if r, ok := ended[m.GetId()]; ok {
+			info.Steps = o.reportInfo(r).Steps
 		}
 		if info.Cell != "" {
 			info.At = time.UnixMicro(m.GetWallUs()).UTC()

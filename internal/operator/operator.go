@@ -62,6 +62,7 @@ type State interface {
 type Director interface {
 	Migrate(ctx context.Context, req migrate.Request) (migrate.Report, error)
 	ActiveMoves() []migrate.Report
+	EndedMoves() []migrate.Report
 	Fence(ctx context.Context, worker string, incarnation uint64) error
 	PlanRebalance(director.RebalanceOptions) director.Rebalance
 	Jobs() []director.JobStatus

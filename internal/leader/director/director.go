@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -316,6 +317,18 @@ func (d *Director) ActiveMoves() []migrate.Report {
 		return r.moveReports()
 	}
 	return nil
+}
+
+// EndedMoves returns the reports of the last migrations that this director has ended, oldest first. Unlike the log's
+// records, they have the steps.
+func (d *Director) EndedMoves() []migrate.Report {
+	r := d.cur.Load()
+	if r == nil {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.ended)
 }
 
 // Jobs returns this director's status of each open job, sorted by id.

@@ -53,6 +53,9 @@ func TestMoveHappyPath(t *testing.T) {
 				if len(d.ActiveMoves()) != 0 {
 					t.Errorf("still active: %v", d.ActiveMoves())
 				}
+				if ended := d.EndedMoves(); len(ended) != 1 || len(ended[0].Steps) != len(rep.Steps) {
+					t.Errorf("ended: %v", ended)
+				}
 			})
 		})
 	}

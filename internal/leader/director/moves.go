@@ -212,9 +212,16 @@ func (r *run) abandonMove(m *move) {
 	r.removeMove(m)
 }
 
+// endedMovesMax is how many reports of ended migrations a director keeps. It is the default length of the list that
+// "baton migrations" prints.
+const endedMovesMax = 50
+
 func (r *run) finishMove(m *move) {
 	m.report = r.moveReport(m)
 	m.err = m.machine.Err()
+	if m.report.Migration != 0 {
+		r.ended = append(r.ended[max(0, len(r.ended)+1-endedMovesMax):], m.report)
+	}
 	if m.err != nil && m.err != error(errNoBatch) {
 		r.cfg.Log.Info("migration did not complete", "migration", m.report.Migration, "session", m.req.Session, "err", m.err)
 	}

@@ -47,6 +47,8 @@ type run struct {
 	// indexes them by session.
 	queue  []*move
 	queued map[string]*move
+	// ended holds the reports of the last endedMovesMax migrations, oldest first.
+	ended []migrate.Report
 	// confirms holds the moves to be confirmed at the end of this iteration of the loop.
 	confirms []*confirmBatch
 	// out holds the commands of moves to be proposed as one batch at the end of this iteration
