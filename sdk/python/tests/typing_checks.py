@@ -61,6 +61,24 @@ async def charge(t: baton.Task[Cart], cents: int) -> str:
 async def charged(tx: baton.Tx[Cart], outcome: baton.Outcome[int]) -> None: ...
 
 
+talk = cart.stream("talk", data=Cart)
+
+
+@talk.message
+async def hear(tx: baton.Tx[Cart], s: baton.Stream[Cart], text: str) -> None:
+    s.data.totl = 1  # type: ignore[attr-defined]
+    s.send(text)
+
+
+@talk.close  # type: ignore[arg-type]
+async def with_other_data(tx: baton.Tx[Cart], s: baton.Stream[int], end: baton.StreamEnd) -> None: ...
+
+
+@cart.task
+async def speak(t: baton.Task[Cart], id: str) -> None:
+    await t.stream(id).send("without a checkpoint")  # type: ignore[call-arg]
+
+
 async def in_a_test() -> int:
     session = TestSession(cart)
     return await session.call(add, 1) + session.state.total + session.items(prices)["tea"]

@@ -23,7 +23,8 @@ from ._handlers import Error, Failure, Outcome
 from ._operations import MISSING, ListenToken, Revoked, Snapshot
 from ._protocol import AppError, Caller, Member, PermanentError
 from ._pushes import Gap, Push
-from ._session_type import NoState, Permission, SessionType
+from ._session_type import NoState, Permission, SessionType, StreamType
+from ._streams import Stream, StreamEnd, TaskStream
 
 __all__ = [
     "AccessError",
@@ -66,8 +67,12 @@ __all__ = [
     "SessionExistsError",
     "SessionType",
     "Snapshot",
+    "Stream",
+    "StreamEnd",
+    "StreamType",
     "Task",
     "TaskProgress",
+    "TaskStream",
     "Tx",
     "UnknownSessionError",
     "View",

@@ -69,11 +69,17 @@ class Codec(Generic[T]):
             self._check_schema(TypeError, is_stored=is_stored)
 
     def decode(self, plain: Any) -> T:
-        """Converts a caller's JSON. It is validated as JSON, so that a strict model accepts a date as a string."""
+        """Converts a caller's JSON. It is validated as JSON, so that a strict model accepts a date as a string.
+
+        It also takes the bytes of a stream's binary message, which do not pass for a str.
+        """
         if self._annotation is Any:
             return plain  # type: ignore[no-any-return]
         try:
-            value: T = self._validator.validate_json(_to_text(plain))
+            if type(plain) is bytes:
+                value: T = self._validator.validate_python(plain, strict=True)
+            else:
+                value = self._validator.validate_json(_to_text(plain))
         except ValidationError as error:  # a caller may learn all that is wrong with its own input
             raise InvalidValueError(describe_invalid(error, self.subject)) from None
         return value

@@ -13,10 +13,11 @@ from ._errors import InvalidValueError
 from ._exchange import Exchange, check_response
 from ._handlers import OMITTED, Async, Definition, Function, handler_of
 from ._json import encode_plain
-from ._protocol import AppError, Caller, Member, Message, check_name, identity_of, member_of
+from ._protocol import REQUEST_KINDS, AppError, Caller, Member, Message, check_name, identity_of, member_of
 from ._public import encode_public
 from ._shape import Draft
 from ._state import Changes, State, to_state
+from ._streams import Stream, Streams, TaskStream
 from ._unknown import Ledger, Source
 
 S = TypeVar("S", covariant=True)
@@ -141,11 +142,11 @@ class View(Reader, Generic[S]):
 
     @property
     def member(self) -> Caller | None:
-        """Who has made the call or query. It is None for a back end, a message, an alarm, a task and a hook."""
+        """Who has made the call or query, or uses the stream. It is None for a back end, a message, an alarm, a task and other hooks."""
         id = self._message.get("member")
         return (
             Caller(id, identity_of(id), self._message.get("tab", ""))
-            if id and self._message["kind"] in ("call", "query")
+            if id and self._message["kind"] in REQUEST_KINDS
             else None
         )
 
@@ -169,7 +170,7 @@ class Tx(View[S]):
     Values are encoded at once, so later changes to them have no effect.
     """
 
-    __slots__ = ("_draft", "_ledger", "_known_items", "_replaced", "_effects", "_edit_bytes", "_closes")
+    __slots__ = ("_draft", "_ledger", "_known_items", "_replaced", "_effects", "_edit_bytes", "_closes", "_streams")
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
@@ -182,6 +183,7 @@ class Tx(View[S]):
         self._effects: dict[bytes, list[bytes]] = {}  # by the field of the result
         self._edit_bytes = 0
         self._closes = False
+        self._streams: Streams | None = None
 
     @property
     def state(self) -> S:
@@ -204,6 +206,15 @@ class Tx(View[S]):
     def key(self) -> str:
         """The key of the alarm or task for which this handler runs, or the empty string."""
         return str(self._message.get("key", ""))
+
+    @property
+    def streams(self) -> list[Stream[Any]]:
+        """The session's open streams, of all names."""
+        return self._load_streams().list_open()
+
+    def stream(self, id: str) -> Stream[Any] | None:
+        """Returns the stream with an id, or None if it is not open."""
+        return self._load_streams().find_open(id)
 
     def push(self, topic: str, value: object = None) -> None:
         """Sends a value to the session's clients, durably and in order. A topic has 1 to 64 letters, digits and any of `_.-`."""
@@ -331,6 +342,11 @@ class Tx(View[S]):
         self._exchange.check_open()
         self._closes = True
 
+    def _load_streams(self) -> Streams:
+        if self._streams is None:
+            self._streams = Streams(self._definition, self._message, self._exchange, self._ledger)
+        return self._streams
+
     def _add(self, field: bytes, text: bytes) -> None:
         self._exchange.check_open()
         self._effects.setdefault(field, []).append(text)
@@ -372,6 +388,8 @@ class Tx(View[S]):
     def _finish(self) -> tuple[bytes, State | None]:
         """Returns the effects as members of the message result, and the new state if it has changed."""
         changes, state = self._finish_state()
+        if self._streams and (operations := self._streams.finish()):
+            self._effects[b"streams"] = operations
         if self._ledger and not self._closes:
             self._ledger.check_stored()
         fields = _encode_changes(changes) if changes else b""
@@ -429,6 +447,10 @@ class Task(Reader, Generic[S]):
         """Saves up to 1008 KiB of dicts, lists and scalars for later attempts, and returns when they are committed."""
         return self._exchange.expect_await("checkpoint()", lambda: self._checkpoint(value))
 
+    def stream(self, id: str) -> TaskStream:
+        """Returns the session's stream with an id, on which the task can send."""
+        return TaskStream(id, self._exchange, self._encode_checkpoint)
+
     @overload
     def call(self, call: Callable[[Any], Async[R]]) -> Async[R]: ...
     @overload
@@ -452,9 +474,11 @@ class Task(Reader, Generic[S]):
         await self._exchange.ask(b"emit", b'"value":' + text)
 
     async def _checkpoint(self, value: object) -> None:
+        await self._exchange.ask(b"checkpoint", b'"value":' + self._encode_checkpoint(value))
+
+    def _encode_checkpoint(self, value: object) -> bytes:
         self._ledger.check_sent(value, "checkpoint")
-        text = check_size("a checkpoint", _CHECKPOINT.encode(value))
-        await self._exchange.ask(b"checkpoint", b'"value":' + text)
+        return check_size("a checkpoint", _CHECKPOINT.encode(value))
 
     async def _call(self, call: Function | str, input: object) -> Any:
         self._ledger.check_sent(input, "input")

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from ._errors import InvalidValueError
 from ._exchange import Exchange
 from ._json import encode_plain
-from ._protocol import MESSAGE_BYTES_MAX, AppError, Message, error_of, leaves, quotes_input
+from ._protocol import MESSAGE_BYTES_MAX, REQUEST_KINDS, AppError, Message, error_of, leaves, quotes_input
 from ._run import LOGIN_KINDS, run_attempt, run_handler, run_login
 from ._session_type import SessionType
 from ._state import Cache, State, to_state
@@ -171,5 +171,5 @@ def _failed(work: Message, raised: BaseException) -> bytes:
             log.error("%s %s of %r has failed\n%s", *subject, "\n".join(stacks))
         else:
             log.error("%s %s of %r has failed", *subject, exc_info=raised)
-    error = error_of(raised, is_request=work.get("kind") in ("call", "query"))
+    error = error_of(raised, is_request=work.get("kind") in REQUEST_KINDS)
     return encode_plain({"type": "result", "id": work["id"], "error": error})

@@ -5,13 +5,16 @@ import typing
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from ._codec import Codec
 from ._errors import InvalidValueError
 from ._protocol import AppError, Message, check_name
 from ._shape import Shape
 from ._unknown import LOSS, Ledger
+
+if TYPE_CHECKING:
+    from ._streams import Stream, StreamEnd
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -43,10 +46,10 @@ class Outcome(Generic[R_co]):
 
 @dataclass(frozen=True)
 class Failure:
-    """An alarm or a task's result whose handler has failed and is not retried, or a message that has had no effect."""
+    """An alarm, a task's result or a stream's close whose handler has failed for good, or a message that has had no effect."""
 
-    kind: Literal["alarm", "task", "message"]
-    #: The name of the alarm, the task, or the receiver's call.
+    kind: Literal["alarm", "task", "message", "stream"]
+    #: The name of the alarm, the task, the receiver's call, or the stream.
     name: str
     key: str
     #: As dicts, lists and scalars.
@@ -56,6 +59,9 @@ class Failure:
     outcome: Outcome[Any] | None = None
     #: For a message: its receiver.
     to: str | None = None
+    #: For a stream: what its close hook was given.
+    stream: "Stream[Any] | None" = None
+    end: "StreamEnd | None" = None
 
 
 def check_async(function: Function) -> None:
@@ -64,9 +70,9 @@ def check_async(function: Function) -> None:
 
 
 class Handler:
-    """A call, a query, an alarm or a task. Its annotations are read on first use, so they may name later classes."""
+    """A call, a query, an alarm, a task or a stream's hook. Its annotations are read on first use, so they may name later classes."""
 
-    def __init__(self, function: Function, name: str | None, options: Message) -> None:
+    def __init__(self, function: Function, name: str | None, options: Message, *, takes_stream: bool = False) -> None:
         check_async(function)
         self.function, self.name = function, name or function.__name__
         self.quoted_name = check_name("handler", self.name)
@@ -75,9 +81,11 @@ class Handler:
         #: The `done` handler of a task.
         self.done: Function | None = None
         parameters = list(inspect.signature(function).parameters.values())
-        if not 1 <= len(parameters) <= 2:
-            raise TypeError(f"{self.name} must take its context and at most one input: put several values into a model")
-        self._parameter = parameters[1] if len(parameters) == 2 else None
+        leading = 2 if takes_stream else 1
+        if not leading <= len(parameters) <= leading + 1:
+            context = "its context, its stream" if takes_stream else "its context"
+            raise TypeError(f"{self.name} must take {context} and at most one input: put several values into a model")
+        self._parameter = parameters[leading] if len(parameters) > leading else None
         setattr(function, "_baton_handler", self)
 
     @cached_property
@@ -87,6 +95,10 @@ class Handler:
     @cached_property
     def reply(self) -> Codec[Any]:
         return Codec(self._annotation("return"), "result")
+
+    @property
+    def takes_input(self) -> bool:
+        return self._parameter is not None
 
     def decode_input(self, input: Any, ledger: Ledger | None = None) -> tuple[Any, ...]:
         """Returns the arguments of the function that follow its context. Raises an AppError for invalid input.
@@ -138,6 +150,16 @@ def handler_of(function: Function) -> Handler:
 
 
 @dataclass
+class StreamDefinition:
+    """All that a stream has declared."""
+
+    #: Is None if its data has no type.
+    data: Codec[Any] | None
+    #: By the kind of run.
+    hooks: dict[str, Handler] = field(default_factory=dict)
+
+
+@dataclass
 class Definition:
     """All that a session type has declared."""
 
@@ -148,6 +170,8 @@ class Definition:
     )
     #: By the kind of run.
     hooks: dict[str, Function] = field(default_factory=dict)
+    #: By name.
+    streams: dict[str, StreamDefinition] = field(default_factory=dict)
     #: The names of the relayed signals.
     relayed: list[str] = field(default_factory=list)
     state_version: int = 0
@@ -168,6 +192,10 @@ class Definition:
             for handler in self.handlers[kind].values():
                 handler.check_types(kind)
             entry[plural] = {name: handler.options for name, handler in self.handlers[kind].items()}
+        for name, stream in self.streams.items():
+            for kind in stream.hooks.keys() & {"stream_open", "stream_message"}:
+                stream.hooks[kind].check_types(kind)
+            entry.setdefault("streams", {})[name] = {}
         if self.relayed:
             entry["signals"] = {name: {"relay": True} for name in self.relayed}
         if self.state_version:

@@ -13,6 +13,8 @@ from ._problems import describe_invalid
 SUBPROTOCOL = "baton-app.1"
 MESSAGE_BYTES_MAX = 8 << 20
 _CAUSES_MAX = 8
+#: The kinds of runs whose caller gets their error, and which are not retried.
+REQUEST_KINDS = ("call", "query", "stream_open", "stream_message", "stream_end")
 
 #: A decoded message of a node.
 Message = dict[str, Any]
@@ -88,7 +90,7 @@ def _list_causes(raised: BaseException) -> list[BaseException]:
 def error_of(raised: BaseException, *, is_request: bool = False) -> Message:
     """Converts an exception for the node. The traceback stays in the app. In a group, the first AppError counts.
 
-    A request, which is a call or a query, fails with the code of a Refusal, because its caller may be a task, and gets
+    A request, such as a call or a query, fails with the code of a Refusal, because its caller may be a task, and gets
     no causes. Other handlers fail with handler_error, so that the node tries them again, maybe in another app.
     """
     inner = leaves(raised)

@@ -1,6 +1,7 @@
 """The execution of one run, or of one attempt of a task."""
 
 import asyncio
+import base64
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -11,8 +12,9 @@ from ._exchange import Exchange
 from ._handlers import Definition, Error, Failure, Handler, Outcome
 from ._json import encode_plain
 from ._migration import Migration
-from ._protocol import Message, PermanentError, leaves, member_of
+from ._protocol import AppError, Message, PermanentError, leaves, member_of
 from ._state import State
+from ._streams import StreamEnd
 from ._unknown import Ledger
 
 LOGIN_KINDS = ("authorize", "authorize_open")
@@ -37,6 +39,8 @@ async def run_handler(
     else:
         await _run_without_reply(definition, run, tx)
         exchange.check_awaited()
+        if tx._streams and tx._streams.is_postponed:
+            return b'{"type":"result","id":%d,"later":true}' % exchange.id, None
     if tx and tx._replaced:
         await tx._check_replaced()
     effects, state = tx._finish() if tx else (b"", None)
@@ -59,23 +63,50 @@ async def _run_without_reply(definition: Definition, run: Message, tx: Tx[Any]) 
             raise TypeError(
                 "migrate has returned a value, which would be ignored: change tx.state in place, and return None"
             )
+    elif kind.startswith("stream_"):
+        await _run_stream_hook(definition, run, tx)
     elif kind not in definition.hooks:
         raise LookupError(f"the session type has no hook for {kind}")
     elif kind == "failure":
-        await definition.hooks[kind](tx, _failure(run))
+        await definition.hooks[kind](tx, _failure(run, tx))
     elif kind == "expiry":
         await definition.hooks[kind](tx)
     else:
         await definition.hooks[kind](tx, member_of(run["member"]))
 
 
+async def _run_stream_hook(definition: Definition, run: Message, tx: Tx[Any]) -> None:
+    kind, name = run["kind"], run["name"]
+    if name not in definition.streams:
+        raise LookupError(f"the session type has no stream {name!r}")
+    hook = definition.streams[name].hooks.get(kind)
+    stream = tx._load_streams().get(run["stream"]["id"])
+    if hook and kind == "stream_close":
+        await hook.function(tx, stream, *([_stream_end(run)] if hook.takes_input else []))
+    elif hook:
+        input = base64.b64decode(run.get("input") or "") if run.get("format") == "bytes" else run.get("input")
+        await hook.function(tx, stream, *hook.decode_input(input))
+    elif kind == "stream_message":
+        raise AppError("bad_payload", f"the stream {name} takes no messages")
+    elif kind == "stream_end":
+        stream.close()
+
+
+def _stream_end(run: Message) -> StreamEnd:
+    end = run["stream"]["end"]
+    return StreamEnd(end["reason"], _error(end), end.get("status") or None, end.get("text", ""))
+
+
 def _error(message: Message) -> Error | None:
     return Error(message["error"]["code"], message["error"]["message"]) if message.get("error") else None
 
 
-def _failure(run: Message) -> Failure:
+def _failure(run: Message, tx: Tx[Any]) -> Failure:
     key, task, error = run.get("key", ""), run.get("task"), _error(run)
     assert error
+    if "stream" in run:
+        stream = tx._load_streams().get(run["stream"]["id"])
+        return Failure("stream", run["name"], key, None, error, stream=stream, end=_stream_end(run))
     outcome = None if task is None else Outcome(key, task.get("result"), _error(task))
     return Failure(
         "message" if "to" in run else "task" if outcome else "alarm",

@@ -4,13 +4,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
 
+from ._codec import Codec
 from ._context import Applicant, Login, Task, Tx, View
-from ._handlers import Async, Definition, Failure, Function, Handler, Outcome, check_async
+from ._handlers import Async, Definition, Failure, Function, Handler, Outcome, StreamDefinition, check_async
 from ._protocol import Member, Message, check_name
 from ._shape import Shape
+from ._streams import Stream
 
 S = TypeVar("S")
 C = TypeVar("C")
+D = TypeVar("D")
 R = TypeVar("R")
 P = ParamSpec("P")
 
@@ -25,6 +28,40 @@ class NoState:
 
 class Decorator(Protocol[C]):
     def __call__(self, function: Callable[Concatenate[C, P], Async[R]], /) -> Callable[Concatenate[C, P], Async[R]]: ...
+
+
+#: A hook of a stream: it takes the transaction, the stream and the parameters P.
+StreamHook = Callable[Concatenate[Tx[S], Stream[D], P], Async[None]]
+
+
+class StreamType(Generic[S, D]):
+    """The streams of one name. The methods are decorators of its hooks, each of which takes effect once and in order."""
+
+    def __init__(self, name: str, definition: StreamDefinition) -> None:
+        self.name = name
+        self._definition = definition
+
+    def open(self, hook: StreamHook[S, D, P]) -> StreamHook[S, D, P]:
+        """Runs when a client opens a stream, and may take its argument. If it raises, the stream is refused."""
+        return self._declare("open", hook)
+
+    def message(self, hook: StreamHook[S, D, P]) -> StreamHook[S, D, P]:
+        """Runs for each message of the client: a str, bytes or JSON. If it raises, the stream closes, and no later message runs."""
+        return self._declare("message", hook)
+
+    def end(self, hook: Callable[[Tx[S], Stream[D]], Async[None]]) -> Callable[[Tx[S], Stream[D]], Async[None]]:
+        """Runs when the client has ended its messages. Without this hook, the stream then closes."""
+        return self._declare("end", hook)
+
+    def close(self, hook: StreamHook[S, D, P]) -> StreamHook[S, D, P]:
+        """Runs once for each stream that was opened, and may take a StreamEnd. It cannot send. If it raises, it is retried like an alarm."""
+        return self._declare("close", hook)
+
+    def _declare(self, event: str, hook: Function) -> Function:
+        if f"stream_{event}" in self._definition.hooks:
+            raise ValueError(f"the stream {self.name} has a hook for {event} already")
+        self._definition.hooks[f"stream_{event}"] = Handler(hook, self.name, {}, takes_stream=True)
+        return hook
 
 
 class SessionType(Generic[S]):
@@ -137,6 +174,21 @@ class SessionType(Generic[S]):
 
         return declare
 
+    @overload
+    def stream(self, name: str) -> StreamType[S, Any]: ...
+    @overload
+    def stream(self, name: str, *, data: type[D]) -> StreamType[S, D]: ...
+    def stream(self, name: str, *, data: Any = Any) -> StreamType[S, Any]:
+        """Declares a stream that clients can open. `data` is the type of `Stream.data`, which otherwise takes dicts, lists and scalars."""
+        check_name("stream", name)
+        if name in self._definition.streams:
+            raise ValueError(f"the session type {self.name} has a stream {name!r} already")
+        codec: Codec[Any] | None = None if data is Any else Codec(data, "data")
+        if codec:
+            codec.check_type(is_stored=True)
+        self._definition.streams[name] = StreamDefinition(codec)
+        return StreamType(name, self._definition.streams[name])
+
     def migrate(
         self, hook: Callable[[Tx[dict[str, Any]], int], Async[None]]
     ) -> Callable[[Tx[dict[str, Any]], int], Async[None]]:
@@ -162,7 +214,9 @@ class SessionType(Generic[S]):
         return self._hook("expiry", hook)
 
     def on_failure(self, hook: Callable[[Tx[S], Failure], Async[None]]) -> Callable[[Tx[S], Failure], Async[None]]:
-        """Runs for an alarm or a `done` handler that has failed six times, or permanently, and for a message that has had no effect.
+        """Runs for an alarm, a `done` handler or a stream's close hook that has failed six times, or permanently.
+
+        It also runs for a message that has had no effect.
 
         Without this hook, or if it raises, the session keeps the failure until an operator retries or discards it.
         """

@@ -24,7 +24,7 @@ from ._json import SCALARS, encode_plain
 from ._parts import SECRETS, SETS, Path, descendants, is_model, is_record, named_parts, placed_parts, unwrap
 from ._schema import Schema
 
-#: The name of a collection and the key of an item, or STATE, or INPUT.
+#: The name of a collection and the key of an item, or "" and the id of a stream, or STATE, or INPUT.
 Source = tuple[str, Any]
 STATE: Source = ("", "state")
 INPUT: Source = ("", "input")
