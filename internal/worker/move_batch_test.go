@@ -15,7 +15,7 @@ import (
 
 // batchMove is a batch from a to b that the test directs.
 type batchMove struct {
-	*move
+	*testMove
 	planned []*wire.PlannedMove
 	source  map[string]*client // each session's client, as seen from its stream to the source
 	target  map[string]*client // and from its warm stream
@@ -27,8 +27,8 @@ type batchMove struct {
 func (w *world) beginBatch(sessions ...string) *batchMove {
 	w.t.Helper()
 	b := &batchMove{
-		move:   &move{w: w, t: w.t, from: w.workers["a"], to: w.workers["b"]},
-		source: map[string]*client{}, target: map[string]*client{}, tokens: map[string][]byte{},
+		testMove: &testMove{w: w, t: w.t, from: w.workers["a"], to: w.workers["b"]},
+		source:   map[string]*client{}, target: map[string]*client{}, tokens: map[string][]byte{},
 	}
 	for _, id := range sessions {
 		b.source[id] = w.open("a", id, false)

@@ -124,7 +124,7 @@ func TestChangeBehindTheSnapshot(t *testing.T) {
 
 // attachesInAMove is a detached session that is to move, and an Attach of its client
 // that the log has not taken yet.
-func attachesInAMove(t *testing.T) (*world, *client, *move, *memlog.Proposal) {
+func attachesInAMove(t *testing.T) (*world, *client, *testMove, *memlog.Proposal) {
 	t.Helper()
 	w := newWorld(t, "a", "b")
 	c := w.open("a", "s", false)

@@ -11,8 +11,8 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// move is a migration that the test directs.
-type move struct {
+// testMove is a migration that the test directs.
+type testMove struct {
 	w        *world
 	t        testing.TB
 	m        *wire.Migration
@@ -26,9 +26,9 @@ type handed struct {
 }
 
 // begin is commit 1.
-func (w *world) begin(session, from, to string) *move {
+func (w *world) begin(session, from, to string) *testMove {
 	w.t.Helper()
-	mv := &move{w: w, t: w.t, from: w.workers[from], to: w.workers[to]}
+	mv := &testMove{w: w, t: w.t, from: w.workers[from], to: w.workers[to]}
 	copy(mv.token[:], fresh(migrate.TokenBytes))
 	epoch := w.row(session).GetEpoch()
 	res := w.must(&wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
@@ -42,7 +42,7 @@ func (w *world) begin(session, from, to string) *move {
 
 // invite prepares the target and makes the client warm there; the result is the
 // client as seen from its warm stream.
-func (mv *move) invite(c *client) *client {
+func (mv *testMove) invite(c *client) *client {
 	mv.t.Helper()
 	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
 		mv.t.Fatal(err)
@@ -56,13 +56,13 @@ func (mv *move) invite(c *client) *client {
 	return mv.warm(c, p.GetToken())
 }
 
-func (mv *move) warm(c *client, token []byte) *client {
+func (mv *testMove) warm(c *client, token []byte) *client {
 	mv.t.Helper()
 	return mv.warmAfter(c, token, 0)
 }
 
 // warmAfter is warm for a client that has the pushes up to pushAck.
-func (mv *move) warmAfter(c *client, token []byte, pushAck uint64) *client {
+func (mv *testMove) warmAfter(c *client, token []byte, pushAck uint64) *client {
 	mv.t.Helper()
 	warm := *c
 	warm.serve(mv.to.cfg.ID, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
@@ -77,7 +77,7 @@ func (mv *move) warmAfter(c *client, token []byte, pushAck uint64) *client {
 }
 
 // sendSession runs step 5 to 7 for the clients that are warm.
-func (mv *move) sendSession(warm ...*client) chan handed {
+func (mv *testMove) sendSession(warm ...*client) chan handed {
 	req := &wire.SendSessionReq{Migration: mv.m, TargetAddr: mv.to.cfg.ID}
 	for _, c := range warm {
 		req.Warm = append(req.Warm, c.instance)
@@ -90,7 +90,7 @@ func (mv *move) sendSession(warm ...*client) chan handed {
 	return ch
 }
 
-func (mv *move) wait(ch chan handed) handed {
+func (mv *testMove) wait(ch chan handed) handed {
 	mv.t.Helper()
 	select {
 	case h := <-ch:
@@ -102,7 +102,7 @@ func (mv *move) wait(ch chan handed) handed {
 }
 
 // moved waits for a transfer that comes to its good end.
-func (mv *move) moved(ch chan handed) {
+func (mv *testMove) moved(ch chan handed) {
 	mv.t.Helper()
 	h := mv.wait(ch)
 	if h.err != nil || h.resp.GetMigration().GetPhase() != wire.Phase_PHASE_PIVOTED {
@@ -114,21 +114,21 @@ func (mv *move) moved(ch chan handed) {
 	}
 }
 
-func (mv *move) failed(ch chan handed, want wire.Code) {
+func (mv *testMove) failed(ch chan handed, want wire.Code) {
 	mv.t.Helper()
 	if h := mv.wait(ch); wire.CodeOf(h.err) != want {
 		mv.t.Fatalf("%v %v, want %v", h.resp, h.err, want)
 	}
 }
 
-func (mv *move) logged() (m *wire.Migration) {
+func (mv *testMove) logged() (m *wire.Migration) {
 	mv.w.log.View(func(st *store.Reader) { m = st.Migration(mv.m.GetId()) })
 	return m
 }
 
-func (mv *move) phase() wire.Phase { return mv.logged().GetPhase() }
+func (mv *testMove) phase() wire.Phase { return mv.logged().GetPhase() }
 
-func (mv *move) abort() {
+func (mv *testMove) abort() {
 	mv.t.Helper()
 	mv.w.must(&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: mv.m.GetId(), Reason: "the test"}}})
 }

@@ -10,7 +10,7 @@ import (
 
 // show presents a migration token at a node, as a client's stream does, and
 // returns what the node says first.
-func (mv *move) show(t *testing.T, node string, change func(*wire.AttachReq)) *wire.ServerFrame {
+func (mv *testMove) show(t *testing.T, node string, change func(*wire.AttachReq)) *wire.ServerFrame {
 	t.Helper()
 	x := mv.w.newClient("s", nil)
 	req := &wire.AttachReq{Session: "s", Instance: x.instance, Token: mv.token[:], Migration: mv.m.GetId(), Epoch: mv.m.GetSourceEpoch()}
@@ -28,7 +28,7 @@ func TestTokenRefusals(t *testing.T) {
 	cases := []struct {
 		name   string
 		node   string // "b", the target, unless set
-		before func(*move, *client)
+		before func(*testMove, *client)
 		change func(*wire.AttachReq)
 		want   wire.Code // OK: it is taken
 	}{
@@ -44,18 +44,18 @@ func TestTokenRefusals(t *testing.T) {
 		{name: "session", change: func(r *wire.AttachReq) { r.Session = "t" }, want: wire.Code_TOKEN_WRONG_SESSION},
 		{name: "target", node: "c", want: wire.Code_TOKEN_WRONG_TARGET},
 		{name: "the source itself", node: "a", want: wire.Code_TOKEN_WRONG_TARGET},
-		{name: "the target's next life", before: func(mv *move, _ *client) {
+		{name: "the target's next life", before: func(mv *testMove, _ *client) {
 			res := mv.w.register("b", mv.m.GetTarget().GetIncarnation())
 			mv.to.SetIncarnation(res.GetEpoch())
 		}, want: wire.Code_TOKEN_WRONG_TARGET},
 		{name: "epoch", change: func(r *wire.AttachReq) { r.Epoch += 5 }, want: wire.Code_TOKEN_WRONG_EPOCH},
 		{
 			name:   "replayed after the move",
-			before: func(mv *move, c *client) { mv.invite(c); mv.moved(mv.sendSession(c)) },
+			before: func(mv *testMove, c *client) { mv.invite(c); mv.moved(mv.sendSession(c)) },
 			want:   wire.Code_TOKEN_USED,
 		},
-		{name: "revoked", before: func(mv *move, _ *client) { mv.abort() }, want: wire.Code_TOKEN_REVOKED},
-		{name: "revoked by the session's end", before: func(mv *move, _ *client) {
+		{name: "revoked", before: func(mv *testMove, _ *client) { mv.abort() }, want: wire.Code_TOKEN_REVOKED},
+		{name: "revoked by the session's end", before: func(mv *testMove, _ *client) {
 			mv.w.must(
 				&wire.Command{
 					Kind: &wire.Command_Close{
@@ -64,7 +64,7 @@ func TestTokenRefusals(t *testing.T) {
 				},
 			)
 		}, want: wire.Code_TOKEN_REVOKED},
-		{name: "expired", before: func(mv *move, _ *client) {
+		{name: "expired", before: func(mv *testMove, _ *client) {
 			mv.w.log.pass(2 * time.Hour)
 			mv.w.must(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
 		}, want: wire.Code_TOKEN_EXPIRED},

@@ -47,7 +47,7 @@ func (w *world) play(on func(n int, next func() (*wire.TransferResp, error), req
 }
 
 // large is a session with live state of several chunks that is about to move.
-func large(t *testing.T) (w *world, app *liveApp, c, warm *client, mv *move, live string) {
+func large(t *testing.T) (w *world, app *liveApp, c, warm *client, mv *testMove, live string) {
 	t.Helper()
 	w = newWorld(t, "a", "b")
 	app = withLive(w)
@@ -59,7 +59,7 @@ func large(t *testing.T) (w *world, app *liveApp, c, warm *client, mv *move, liv
 }
 
 // settle lets time pass until the transfer has come to an end.
-func (mv *move) settle(ch chan handed) chan handed {
+func (mv *testMove) settle(ch chan handed) chan handed {
 	mv.t.Helper()
 	out := make(chan handed, 1)
 	mv.w.clock.waitFor(mv.t, resumePause, func() bool {
@@ -76,7 +76,7 @@ func (mv *move) settle(ch chan handed) chan handed {
 
 // stayed checks that the session lives on at the source with its live state, and that
 // the log holds the reason why it did not move.
-func (mv *move) stayed(t *testing.T, app *liveApp, c, warm *client, live, why string) {
+func (mv *testMove) stayed(t *testing.T, app *liveApp, c, warm *client, live, why string) {
 	t.Helper()
 	c.unfrozen()
 	warm.bye(wire.Code_MIGRATION_ENDED)
@@ -95,7 +95,7 @@ func (mv *move) stayed(t *testing.T, app *liveApp, c, warm *client, live, why st
 }
 
 // arrivedWhole checks that the session serves at the target, with its live state.
-func (mv *move) arrivedWhole(t *testing.T, app *liveApp, warm *client, live string) {
+func (mv *testMove) arrivedWhole(t *testing.T, app *liveApp, warm *client, live string) {
 	t.Helper()
 	warm.pivoted(mv.m.GetSourceEpoch())
 	warm.ok(warm.write("incr", "n"), "1")
@@ -250,9 +250,9 @@ func TestTargetStartsAnewMidTransfer(t *testing.T) {
 // TestTransferStopsWithItsMigration: the migration is cancelled, or passes its
 // deadline, during a cut.
 func TestTransferStopsWithItsMigration(t *testing.T) {
-	for name, end := range map[string]func(*move){
-		"aborted": func(mv *move) { mv.abort() },
-		"too late": func(mv *move) {
+	for name, end := range map[string]func(*testMove){
+		"aborted": func(mv *testMove) { mv.abort() },
+		"too late": func(mv *testMove) {
 			mv.w.log.pass(2 * time.Hour)
 			mv.w.must(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
 		},
