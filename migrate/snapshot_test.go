@@ -242,11 +242,6 @@ func TestDigestCoversFields(t *testing.T) {
 	fields := cs.ProtoReflect().Descriptor().Fields().Len() + (&wire.Cursor{}).ProtoReflect().Descriptor().Fields().Len() +
 		(&wire.Connection{}).ProtoReflect().Descriptor().Fields().Len() +
 		(&wire.Transport{}).ProtoReflect().Descriptor().Fields().Len()
-	for _, retired := range []protowire.Number{12, 16} { // the byte streams of release 0.3
-		if cs.ProtoReflect().Descriptor().Fields().ByNumber(retired) != nil {
-			fields--
-		}
-	}
 	// Each field of the four messages, transport only through its own fields,
 	// and the unchanged one.
 	if want := fields - 1 + 1; len(seen) != want {

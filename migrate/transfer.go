@@ -16,7 +16,7 @@ import (
 // complete snapshot distinguishes damage in transit from a snapshot that was sealed for
 // another binding.
 //
-// Neither side does IO: package worker makes the calls and bounds memory and time.
+// Neither side does IO: package move makes the calls and bounds memory and time.
 
 const (
 	// ChunkBytes is the size of the chunks in which a move's source sends the sealed snapshot to the target. It is part

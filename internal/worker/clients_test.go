@@ -55,7 +55,7 @@ func TestListenersFollowAtAPace(t *testing.T) {
 		listeners = append(listeners, c)
 	}
 	s := w.workers["a"].findSession("room")
-	s.finishMove()
+	(&freeze{s: s}).HandOver()
 	for i, c := range listeners {
 		want := max(time.Duration(i+1-listenersAtOnce)*listenerEvery, time.Microsecond)
 		if bye := c.next().GetBye(); bye.GetCode() != wire.Code_MOVED || bye.GetRetryAfterUs() != uint64(want.Microseconds()) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/move"
 	"github.com/baton-cluster/baton/migrate"
 )
 
@@ -168,7 +169,7 @@ func TestBatchLeavesSessionsBehind(t *testing.T) {
 		began := w.clock.Now()
 		ch := b.send()
 		w.clock.waitFor(t, time.Millisecond, func() bool { return len(ch) > 0 })
-		if waited := w.clock.Now() - began; waited > 2*batchFreezeGrace {
+		if waited := w.clock.Now() - began; waited > 2*move.BatchFreezeGrace {
 			t.Errorf("the batch has waited for %v", waited)
 		}
 		b.moved(ch)
@@ -195,7 +196,7 @@ func TestBatchIsAbortedBeforeItsSessionsResume(t *testing.T) {
 	b := w.beginBatch("s", "t")
 	b.warmUp("s", "t")
 	b.failed(b.send(), wire.Code_UNAVAILABLE)
-	if resp, err := late(t.Context()); hasPivoted(resp.GetMigration()) {
+	if resp, err := late(t.Context()); resp.GetMigration().GetPhase() == wire.Phase_PHASE_PIVOTED {
 		t.Fatalf("a late snapshot has moved the sessions: %v, %v", resp, err)
 	}
 	b.source["s"].unfrozen()

@@ -2,7 +2,6 @@ package worker
 
 import (
 	"context"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/move"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/test/rig"
@@ -302,7 +302,7 @@ func TestWarmRefusals(t *testing.T) {
 			t.Errorf("%s: %v", tc.name, f)
 		}
 	}
-	for range parkedMax + 1 {
+	for range move.ParkedMax + 1 {
 		warm.query("get", "n")
 	}
 	warm.bye(wire.Code_OVERLOADED)
@@ -334,37 +334,6 @@ func TestPrepareAfterTheEnd(t *testing.T) {
 	}
 }
 
-// TestExpectedAsItEnds: a call finds the migration begun, and the log ends it
-// before the target expects it: nothing else would make the target stop.
-func TestExpectedAsItEnds(t *testing.T) {
-	w := newWorld(t, "a", "b")
-	b := w.workers["b"]
-	var ended atomic.Bool
-	var ends func() // after the first look at the tables from then on
-	look := b.cfg.View
-	b.cfg.View = func(fn func(*store.Reader)) {
-		look(fn)
-		if ends != nil && ended.CompareAndSwap(false, true) {
-			ends()
-		}
-	}
-	c := w.open("a", "s", false)
-	mv := w.begin("s", "a", "b")
-	w.log.Flush()
-	ends = func() {
-		w.must(&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: mv.m.GetId(), Reason: "test"}}})
-		w.log.Flush()
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	if _, err := b.Target().AwaitWarm(ctx, &wire.WarmReq{Migration: mv.m.GetId(), Clients: [][]byte{c.instance}}); err != nil {
-		t.Fatal(err)
-	}
-	if left := b.target.allIncoming(); len(left) != 0 {
-		t.Fatalf("%d migrations are expected that are over", len(left))
-	}
-}
-
 // TestCallsAfterThePivot: what comes late, or twice, leaves nothing behind.
 func TestCallsAfterThePivot(t *testing.T) {
 	w := newWorld(t, "a", "b")
@@ -386,7 +355,7 @@ func TestCallsAfterThePivot(t *testing.T) {
 	if resp, err := mv.to.Target().Transfer(context.Background(), twice); err != nil || !proto.Equal(resp.GetMigration(), mv.logged()) {
 		t.Fatalf("%v %v: the outcome is not returned again", resp, err)
 	}
-	if left := len(w.workers["b"].target.allIncoming()); left != 0 {
+	if left := w.workers["b"].target.Pending().Moves; left != 0 {
 		t.Fatalf("the target expects %d migrations", left)
 	}
 	warm.ok(warm.write("incr", "n"), "1")

@@ -48,7 +48,7 @@ func TestMoveProtocol(t *testing.T) {
 	c.bye(wire.Code_MOVED)
 	warm.ok(warm.write("incr", "n"), "13")
 	w.forgotten("a")
-	if len(w.workers["b"].target.allIncoming()) != 0 {
+	if w.workers["b"].target.Pending().Moves != 0 {
 		t.Fatal("the target keeps the migration")
 	}
 	pivot.Lift() // and back
@@ -226,12 +226,7 @@ func TestWarmClientGoneBeforeThePivot(t *testing.T) {
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	warm.hangUp()
-	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId(), "")
-	rig.ShortTimeout.Eventually(
-		t,
-		"the target has noticed",
-		func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 },
-	)
+	rig.ShortTimeout.Eventually(t, "the target has noticed", func() bool { return mv.to.target.Pending().WarmClients == 0 })
 	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
 	c.unfrozen()
 	c.ok(c.write("incr", "n"), "1")
@@ -248,13 +243,8 @@ func TestWarmClientGoneAtThePivot(t *testing.T) {
 	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
 	p := pivot.Next(t)
-	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId(), "")
 	warm.hangUp()
-	rig.ShortTimeout.Eventually(
-		t,
-		"the target has noticed",
-		func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 },
-	)
+	rig.ShortTimeout.Eventually(t, "the target has noticed", func() bool { return mv.to.target.Pending().WarmClients == 0 })
 	p.Apply().Answer()
 	mv.moved(ch)
 	rig.ShortTimeout.Eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })

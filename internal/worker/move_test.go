@@ -158,6 +158,6 @@ func (w *world) forgotten(worker string) {
 	rig.ShortTimeout.Eventually(w.t, worker+" has forgotten all", func() bool {
 		wk.mu.RLock()
 		defer wk.mu.RUnlock()
-		return len(wk.sessions) == 0 && len(wk.target.allIncoming()) == 0
+		return len(wk.sessions) == 0 && wk.target.Pending().Moves == 0
 	})
 }

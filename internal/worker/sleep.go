@@ -97,7 +97,7 @@ func (z *sleeper) sweep(idleSince uint64, after time.Duration) {
 		if more && len(idle)+sleepHeadersMax <= wire.IdleBatchMax {
 			continue
 		}
-		if z.commit(&wire.Sleep{Owner: self, IdleSince: idleSince}, idle) != nil {
+		if w.source.Sleep(&wire.Sleep{Owner: self, IdleSince: idleSince}, idle) != nil {
 			return // the next sweep finds them again
 		}
 		idle = idle[:0]
@@ -121,29 +121,4 @@ func (z *sleeper) appendIdle(idle []*wire.PlannedMove, ids []string, idleSince, 
 		}
 	})
 	return idle
-}
-
-// commit adds to a Sleep command those of the given sessions that are still idle, proposes the command, and waits for
-// its result. Those sessions cannot be activated meanwhile.
-func (z *sleeper) commit(cmd *wire.Sleep, sessions []*wire.PlannedMove) error {
-	src := &z.w.source
-	var reserved []*session
-	for _, m := range sessions {
-		if !src.isIdle(m) {
-			continue
-		}
-		s, idle := src.reserveIfIdle(m)
-		if s != nil {
-			reserved = append(reserved, s)
-		}
-		if idle {
-			cmd.Sessions = append(cmd.Sessions, m.GetSession())
-		}
-	}
-	if len(cmd.Sessions) == 0 {
-		releaseSessions(reserved)
-		return nil
-	}
-	cmd.Number = z.w.numbers.Add(1)
-	return src.commitIdleBatch(z.w.ctx, &wire.Command{Kind: &wire.Command_Sleep{Sleep: cmd}}, reserved)
 }

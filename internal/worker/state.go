@@ -46,9 +46,9 @@ func (s *session) isBusy() bool { return s.actor == actorWorking || s.actor == a
 //	inactive  newSession, deactivate                run                 refused   activate it
 //	serving   rebuildActivation                     run                 run       run
 //	stale     a result that the activation missed   wait for the Claim  wait      wait
-//	frozen    freezeSession, from any other state   parked or refused   wait      sent again by their callers
+//	frozen    actors.Freeze, from any other state   parked or refused   wait      sent again by their callers
 //
-// A freeze ends in finishMove or abandonMove, which make the session inactive, or in unfreeze.
+// A freeze ends in HandOver or Abandon, which make the session inactive, or in Resume (freeze.go).
 type serviceState uint8
 
 const (

@@ -94,8 +94,7 @@ func TestTokenRefusals(t *testing.T) {
 				t.Fatalf("%v, want %v", f, tc.want)
 			}
 			w.log.Flush()
-			in := w.workers[node].target.findOrRegisterIncoming(mv.m.GetId(), "")
-			if clients, _ := in.warmClients(); len(clients) != 0 {
+			if w.workers[node].target.Pending().WarmClients != 0 {
 				t.Error("a client without the token counts as warm")
 			}
 		})
@@ -117,12 +116,4 @@ func TestTokenOfAnotherMigration(t *testing.T) {
 		t.Errorf("%v", f)
 	}
 	c.ok(c.write("incr", "n"), "1")
-}
-
-// warmClients is arrived for an incoming that may be none.
-func (in *incoming) warmClients() ([][]byte, bool) {
-	if in == nil {
-		return nil, false
-	}
-	return in.listWarmClients(nil)
 }

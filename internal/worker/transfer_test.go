@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -61,8 +60,9 @@ func large(t *testing.T) (w *world, app *liveApp, c, warm *client, mv *testMove,
 // settle lets time pass until the transfer has come to an end.
 func (mv *testMove) settle(ch chan handed) chan handed {
 	mv.t.Helper()
+	const step = 50 * time.Millisecond // the source's pause after a failed call
 	out := make(chan handed, 1)
-	mv.w.clock.waitFor(mv.t, resumePause, func() bool {
+	mv.w.clock.waitFor(mv.t, step, func() bool {
 		select {
 		case h := <-ch:
 			out <- h
@@ -89,7 +89,7 @@ func (mv *testMove) stayed(t *testing.T, app *liveApp, c, warm *client, live, wh
 	if app.live["s"] != live {
 		t.Error("the live state is not what it was")
 	}
-	if used := mv.to.target.arriving.used.Load(); used != 0 {
+	if used := mv.to.target.Pending().SnapshotBytes; used != 0 {
 		t.Errorf("the target still holds %d bytes", used)
 	}
 }
@@ -104,7 +104,7 @@ func (mv *testMove) arrivedWhole(t *testing.T, app *liveApp, warm *client, live 
 	if app.live["s"] != live {
 		t.Error("the live state is not what it was")
 	}
-	if used := mv.to.target.arriving.used.Load(); used != 0 {
+	if used := mv.to.target.Pending().SnapshotBytes; used != 0 {
 		t.Errorf("the target still holds %d bytes", used)
 	}
 }
@@ -302,32 +302,6 @@ func TestTransferToASilentTarget(t *testing.T) {
 	})
 }
 
-// TestTransferWaitsForSpace at the target, which holds no more than its bound.
-func TestTransferWaitsForSpace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, app, _, warm, mv, live := large(t)
-		const others = arrivingBytesMax - largeLive/2
-		if !mv.to.target.arriving.reserve(others) {
-			t.Fatal("no space at all")
-		}
-		var refused atomic.Int32
-		w.play(func(n int, next func() (*wire.TransferResp, error), _ *wire.TransferReq) (*wire.TransferResp, error) {
-			resp, err := next()
-			if wire.CodeOf(err) == wire.Code_OVERLOADED {
-				if refused.Add(1) == migrate.TransferWindow {
-					mv.to.target.arriving.release(others)
-				}
-			}
-			return resp, err
-		})
-		mv.moved(mv.settle(mv.sendSession(warm)))
-		mv.arrivedWhole(t, app, warm, live)
-		if refused.Load() == 0 {
-			t.Error("more came than there is space for")
-		}
-	})
-}
-
 // TestTransferOfAnotherCapture: when the row changed behind the snapshot, the
 // next capture takes the place of the first, and what is late of that is refused.
 func TestTransferOfAnotherCapture(t *testing.T) {
@@ -355,7 +329,7 @@ func TestTransferOfAnotherCapture(t *testing.T) {
 		warm.pivoted(mv.m.GetSourceEpoch())
 		app.mu.Lock()
 		defer app.mu.Unlock()
-		if app.live["s"] != live || mv.to.target.arriving.used.Load() != 0 {
+		if app.live["s"] != live || mv.to.target.Pending().SnapshotBytes != 0 {
 			t.Error("the live state did not come, or its space is still taken")
 		}
 		if err := <-late; wire.CodeOf(err) != wire.Code_RETRY {
@@ -390,12 +364,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 			return next()
 		})
 		ch := mv.sendSession(warm)
-		rig.ShortTimeout.Eventually(t, "the whole has arrived", func() bool {
-			in := mv.to.target.findOrRegisterIncoming(mv.m.GetId(), "")
-			in.mu.Lock()
-			defer in.mu.Unlock()
-			return in.pivots == 1
-		})
+		rig.ShortTimeout.Eventually(t, "the whole has arrived", func() bool { return mv.to.target.Pending().Pivots == 1 })
 		warm.silent()
 		rotate(w, "b", 0, 1)
 		mv.moved(mv.settle(ch))

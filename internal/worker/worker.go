@@ -1,5 +1,6 @@
 // Package worker is the owner's side of sessions. It holds an activation of each session that this node serves, runs
-// handlers, turns their effects into log commands, replies once the commands are committed, and moves sessions.
+// handlers, turns their effects into log commands, and replies once the commands are committed. Package move takes
+// sessions to other nodes, through the operations in actors.go.
 //
 // The worker decides nothing about ownership. Every effect is a command that the store checks against the session's
 // epoch and the worker's incarnation (S2), and an activation advances only with the results of committed commands. The
@@ -38,9 +39,9 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/internal/worker/locate"
 	"github.com/baton-cluster/baton/internal/worker/login"
+	"github.com/baton-cluster/baton/internal/worker/move"
 	"github.com/baton-cluster/baton/internal/worker/recent"
 	"github.com/baton-cluster/baton/internal/worker/room"
-	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -81,16 +82,6 @@ type Peers interface {
 	Relay(link Link, first *wire.ClientFrame, to *wire.NodeInfo) error
 }
 
-// Seals gives access to the cluster's keys that encrypt (seal) the live state of a moving session. After the keys have
-// changed, Worker.Observe must be called, which wakes the transfers that wait for a new key.
-type Seals interface {
-	// Newest returns the key that encrypts new snapshots.
-	Newest() migrate.SealKey
-	// SealKeyOf returns the key with the given generation number, to decrypt a snapshot. It reports false if this node
-	// lacks that key.
-	SealKeyOf(generation uint64) (migrate.SealKey, bool)
-}
-
 // Config configures a Worker. ID, Self, ClusterID, Log, View, Peers, App, Clock, Rand, Seals and WaitApplied are always
 // required. The comments of the other fields say what their zero values mean. A nil Logger discards all messages.
 type Config struct {
@@ -105,8 +96,10 @@ type Config struct {
 	App       handler.Application
 	Clock     env.Clock
 	Rand      io.Reader
-	Seals     Seals
-	Logger    *slog.Logger
+	// Seals has the keys for the snapshots of moves. Call Worker.Observe after they have changed, which wakes the
+	// transfers that wait for a new key.
+	Seals  move.Seals
+	Logger *slog.Logger
 	// StallAfter is how long proposals may go without any result before the worker assumes that it cannot reach the
 	// log. Unless the worker still has its lease, clients that wait for a response then get UNAVAILABLE and try another
 	// node. Zero means StallAfterDefault.
@@ -129,7 +122,7 @@ type Config struct {
 	Logins login.Peers
 	// SourceCells commits pivots in the cell from which a session moves here. It is required if sessions arrive from
 	// other cells.
-	SourceCells SourceCells
+	SourceCells move.SourceCells
 	// Tasks, if set, runs the application's tasks.
 	Tasks handler.TaskRunner
 	// Signals, if set, handles the signals that clients send: short-lived values, such as a cursor position, that skip
@@ -210,8 +203,8 @@ type Worker struct {
 	sessions map[string]*session
 
 	sources    []workSource // the kinds of work that take turns in each session's actor
-	source     Source
-	target     Target
+	source     *move.Source
+	target     *move.Target
 	standbys   standbys
 	relays     relays
 	router     *locate.Router
@@ -267,9 +260,8 @@ func New(cfg Config) *Worker {
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.stateVersion = cfg.App.Hooks().StateVersion
 	w.numbers.Store(attachmentFirst)
-	w.source.w, w.standbys.w, w.relays.w, w.absentees.w = w, w, w, w
+	w.standbys.w, w.relays.w, w.absentees.w = w, w, w
 	w.successors.w, w.access.w, w.markers.w, w.wakeups.w = w, w, w, w
-	w.target = Target{w: w, incoming: make(map[incomingKey]*incoming)}
 	w.router = locate.New(w.ctx, locate.Config{
 		Self:         w.selfAsOwner,
 		Serving:      w.isServing,
@@ -298,6 +290,8 @@ func New(cfg Config) *Worker {
 	})
 	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.rooms = room.Config{Handlers: cmp.Or[room.Handlers](cfg.Signals, noSignalHandlers{}), Clock: cfg.Clock, Spawn: w.spawn}
+	w.source = move.NewSource(w.ctx, w.moveConfig())
+	w.target = move.NewTarget(w.ctx, w.moveConfig())
 	w.spawn(w.watchProgress)
 	w.wakeups.start()
 	if cfg.SleepAfter > 0 || cfg.Tuning != nil {
@@ -372,7 +366,7 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attachment {
 	f.Grant = who.Grant // overwrite any grant that the client sent
 	if len(f.GetToken()) > 0 {
-		w.target.serveWarmClient(link, f)
+		w.serveWarmClient(link, f)
 		return nil
 	}
 	f.Grant.Requested = f.RequestedPermission()
@@ -401,7 +395,7 @@ func (w *Worker) Observe(events []store.Event) {
 		case store.EventMessage:
 			w.wakeups.wakeForMessages(e.Session)
 		case store.EventMigration:
-			w.target.rejectIfMigrationEnded(incomingKey{id: e.Migration})
+			w.target.CheckMigration(e.Migration)
 		case store.EventWorker:
 			w.successors.invalidateWorkers()
 			w.successors.announceToClients()
@@ -463,9 +457,7 @@ func (w *Worker) handleRestore() {
 	for _, id := range w.live.SessionIDs() {
 		w.live.EndIfEpochOver(id)
 	}
-	for _, in := range w.target.allIncoming() {
-		w.target.rejectIfMigrationEnded(in.key)
-	}
+	w.target.CheckAllMigrations()
 	w.absentees.expect()
 	w.fenceIfIncarnationEnded(w.Incarnation())
 }
@@ -542,7 +534,7 @@ func (w *Worker) deactivateAll(code wire.Code, message string) {
 		s.deactivate(code, message)
 		s.mu.Unlock()
 	}
-	w.target.rejectAllIncoming(code)
+	w.target.RejectAll(code)
 	if code == wire.Code_SHUTTING_DOWN {
 		w.live.EndAllSessions(handler.EndStopped)
 	} else {

@@ -5,8 +5,7 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 )
 
-// Source and target of a migration: package worker's source.go, target.go,
-// arrival.go and transfer.go.
+// Source and target of a migration: package move, and package worker's freeze.go and pivot.go.
 
 const (
 	begun     = uint8(wire.Phase_PHASE_BEGUN)

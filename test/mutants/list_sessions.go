@@ -243,11 +243,11 @@ var sessionMutants = []Mutant{
 		Test:      "TestDrainOfIdleSessions",
 		Edits: []Edit{
 			{
-				"internal/worker/move_idle.go",
-				"return src.w.findSession(m.GetSession()) == nil && !src.hasStateToCarry(m)",
+				"internal/worker/move/idle.go",
+				"return !src.cfg.Actors.Status(m.GetSession()).InMemory && !src.hasStateToCarry(m)",
 				"return true",
 			},
-			{"internal/worker/move_idle.go", "return s, s != nil && !src.hasStateToCarry(m)", "return s, true"},
+			{"internal/worker/move/idle.go", "return r != nil && !src.hasStateToCarry(m)", "return true"},
 		},
 	},
 }

@@ -34,10 +34,11 @@ var importTable = map[string]string{
 	"internal/env/steady":                 "",
 	"internal/node/supervise":             "",
 	"internal/wire/kv":                    "internal/wire",
-	"internal/worker":                     "internal/worker/recent internal/worker/room internal/env internal/measure/meter internal/env/gopool internal/wire/topic internal/measure/tracing internal/wire migrate store store/state internal/worker/handler internal/worker/live internal/worker/locate internal/worker/login",
+	"internal/worker":                     "internal/worker/recent internal/worker/room internal/env internal/measure/meter internal/env/gopool internal/wire/topic internal/measure/tracing internal/wire migrate store store/state internal/worker/handler internal/worker/live internal/worker/locate internal/worker/login internal/worker/move",
 	"internal/worker/handler":             "internal/worker/room internal/wire store store/state",
 	"internal/worker/handler/handlertest": "internal/wire internal/worker/handler store store/state",
 	"internal/worker/live":                "internal/env internal/wire internal/worker/handler store",
+	"internal/worker/move":                "internal/env internal/wire internal/worker/handler internal/worker/live migrate store",
 	"internal/worker/recent":              "",
 	"internal/worker/room":                "internal/env internal/wire internal/wire/topic",
 	"internal/worker/login":               "internal/env internal/wire internal/worker/handler store",
@@ -145,6 +146,7 @@ var thirdParty = map[string]string{
 	"fsm":                      "net os math/rand math/rand/v2 crypto/rand github.com/quic-go/quic-go",
 	"internal/wire":            "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"internal/worker":          "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
+	"internal/worker/move":     "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"migrate":                  "net os sync math/rand math/rand/v2 log log/slog github.com/hashicorp/raft github.com/quic-go/quic-go",
 	"internal/leader/director": "net os github.com/hashicorp/raft github.com/quic-go/quic-go",
 }
@@ -216,7 +218,7 @@ func checkImports(t *testing.T, pkg, path string) {
 // from their caller.
 func TestNoClockOfItsOwn(t *testing.T) {
 	t.Chdir(root)
-	for _, pkg := range []string{"store", "store/keyspace", "store/state", "store/table", "internal/raft/lease", "migrate", "internal/leader/director", "internal/worker", "internal/measure/meter", "internal/observe/journal"} {
+	for _, pkg := range []string{"store", "store/keyspace", "store/state", "store/table", "internal/raft/lease", "migrate", "internal/leader/director", "internal/worker", "internal/worker/move", "internal/measure/meter", "internal/observe/journal"} {
 		files, err := filepath.Glob(filepath.Join(pkg, "*.go"))
 		rig.Must(t, err)
 		for _, path := range files {

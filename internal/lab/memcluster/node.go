@@ -182,7 +182,7 @@ func (n *Node) wait() {
 	n.Worker.Wait()
 }
 
-// seals implements worker.Seals with one fixed key.
+// seals implements move.Seals with one fixed key.
 type seals struct{}
 
 func (seals) Newest() migrate.SealKey {

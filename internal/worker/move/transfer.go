@@ -1,4 +1,4 @@
-package worker
+package move
 
 import (
 	"context"
@@ -29,7 +29,7 @@ const (
 // outgoingTransfer is the source's state while it sends a move's snapshot to the target in chunks. Only the goroutine
 // that runs sendSnapshot uses it.
 type outgoingTransfer struct {
-	w          *Worker
+	src        *Source
 	ctx        context.Context
 	m          *wire.Migration
 	addr       string
@@ -53,14 +53,14 @@ type transferResult struct {
 // transferTimeout, or the migration has ended or missed its deadline. A snapshot that fits into one message is not sent
 // again after a broken call, because the log has the outcome.
 func (src *Source) sendSnapshot(m *wire.Migration, addr string, out *migrate.Outgoing) (*wire.TransferResp, error) {
-	ctx, cancel := context.WithCancel(src.w.ctx)
+	ctx, cancel := context.WithCancel(src.ctx)
 	defer cancel()
 	t := &outgoingTransfer{
-		w: src.w, ctx: ctx, m: m, addr: addr, out: out,
-		answers: make(chan transferResult, migrate.TransferWindow), progressAt: src.w.cfg.Clock.Now(),
+		src: src, ctx: ctx, m: m, addr: addr, out: out,
+		answers: make(chan transferResult, migrate.TransferWindow), progressAt: src.cfg.Clock.Now(),
 	}
 	late := make(chan struct{})
-	defer src.w.cfg.Clock.AfterFunc(watchLogAfter, func() { close(late) }).Stop()
+	defer src.cfg.Clock.AfterFunc(watchLogAfter, func() { close(late) }).Stop()
 	t.late = late
 	for {
 		t.fillWindow()
@@ -80,7 +80,7 @@ func (src *Source) sendSnapshot(m *wire.Migration, addr string, out *migrate.Out
 			return a.resp, nil
 		case a.err == nil:
 			if out.Ack(a.resp.GetReceived()) {
-				t.progressAt = src.w.cfg.Clock.Now()
+				t.progressAt = src.cfg.Clock.Now()
 			}
 		case !t.isResumable(a.err):
 			return nil, a.err
@@ -102,8 +102,8 @@ func (t *outgoingTransfer) awaitResponse() (transferResult, error) {
 			t.late = nil
 		case <-t.changed:
 		}
-		t.changed = t.w.changed.nextWake()
-		m, err := t.w.source.checkMigrationPending(t.m.GetId())
+		t.changed = t.src.cfg.Changed()
+		m, err := t.src.checkMigrationPending(t.m.GetId())
 		switch {
 		case hasPivoted(m):
 			return transferResult{resp: &wire.TransferResp{Migration: m}}, nil
@@ -127,10 +127,10 @@ func (t *outgoingTransfer) fillWindow() {
 		}
 		req.Session = t.m.GetSession()
 		t.underway++
-		t.w.spawn(func() {
+		t.src.cfg.Spawn(func() {
 			ctx, cancel := context.WithTimeout(t.ctx, transferTimeout)
 			defer cancel()
-			resp, err := t.w.cfg.Peers.Transfer(ctx, t.addr, req)
+			resp, err := t.src.cfg.Transfer(ctx, t.addr, req)
 			t.answers <- transferResult{resp, err}
 		})
 	}
@@ -160,13 +160,13 @@ func (t *outgoingTransfer) prepareRetry() error {
 	if t.cut == nil {
 		t.cut = wire.Errorf(wire.Code_UNAVAILABLE, "the target does not keep what it is sent")
 	}
-	if t.w.cfg.Clock.Now()-t.progressAt >= transferTimeout {
+	if t.src.cfg.Clock.Now()-t.progressAt >= transferTimeout {
 		return t.cut
 	}
-	if _, err := t.w.source.checkMigrationPending(t.m.GetId()); err != nil {
+	if _, err := t.src.checkMigrationPending(t.m.GetId()); err != nil {
 		return err
 	}
-	if env.Sleep(t.ctx, t.w.cfg.Clock, resumePause) != nil {
+	if env.Sleep(t.ctx, t.src.cfg.Clock, resumePause) != nil {
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 	t.cut = nil
@@ -178,7 +178,7 @@ func (t *outgoingTransfer) prepareRetry() error {
 // deadline has passed.
 func (src *Source) checkMigrationPending(id uint64) (m *wire.Migration, err error) {
 	var now uint64
-	src.w.cfg.View(func(st *store.Reader) { m, now = st.Migration(id), st.TimeUS() })
+	src.cfg.View(func(st *store.Reader) { m, now = st.Migration(id), st.TimeUS() })
 	switch {
 	case m.GetPhase() != wire.Phase_PHASE_BEGUN:
 		return m, wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over: %s", m.GetWhy())

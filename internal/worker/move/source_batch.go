@@ -1,7 +1,8 @@
-package worker
+package move
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -12,33 +13,23 @@ import (
 )
 
 // The source's side of a batch. Its sessions take the steps of a move together. A session that would hold up the others
-// leaves the batch, and is served here until it moves alone (H11).
+// leaves the batch, and is served here until it moves alone (H11); see batch_rules.go.
 
 const (
 	// batchSuspendGrace is how long a move of many sessions waits for apps to commit the state that they keep in
 	// memory. Sessions that take longer leave the batch. No session is frozen yet during this wait.
 	batchSuspendGrace = 250 * time.Millisecond
-	// batchFreezeGrace is how long a move of many frozen sessions waits for their commands in flight, and then again
+	// BatchFreezeGrace is how long a move of many frozen sessions waits for their commands in flight, and then again
 	// for their Freeze hooks. Sessions that take longer leave the batch.
-	batchFreezeGrace = 20 * time.Millisecond
+	BatchFreezeGrace = 20 * time.Millisecond
 )
 
-// isBatchable reports whether a session could now move together with others in one migration: it is active, has few
-// clients, and runs no handler.
-func (src *Source) isBatchable(m *wire.PlannedMove) bool {
-	s := src.w.findSession(m.GetSession())
-	if s == nil {
-		return false
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mayFreezeInBatch(m.GetEpoch())
-}
+// errMovesAlone refuses the freeze of a session that must leave its batch.
+var errMovesAlone = errors.New("the session moves alone")
 
-// mayFreezeInBatch reports whether the session can move together with others: it is served in the given epoch, has few
-// clients, and runs no handler. s.mu is held.
-func (s *session) mayFreezeInBatch(epoch uint64) bool {
-	return s.service() == serviceServing && s.act.epoch == epoch && s.running == nil && len(s.act.windows) <= migrate.BatchedClientsMax
+// isBatchable reports whether a session could now move together with others in one migration.
+func (src *Source) isBatchable(m *wire.PlannedMove) bool {
+	return mayJoinBatch(src.cfg.Actors.Status(m.GetSession()), m.GetEpoch())
 }
 
 // inviteToBatch tells the clients of all sessions that move together to connect to the target, and returns those
@@ -67,11 +58,9 @@ type outgoingBatch struct {
 
 // leavingSession is the source's state of one session in a migration that moves many sessions together.
 type leavingSession struct {
-	m          *wire.Migration // the batch's migration, narrowed to this session by migrate.PartOf
-	resumeRoom func()          // lets the app's ticks continue; set once they have stopped
-	s          *session
-	f          *freeze // nil until the session is frozen
-	// hooked is closed when the application's Freeze hook has returned, and f.live and hookErr hold its results. It is
+	departure
+	resumeRoom func() // lets the app's ticks continue; set once they have stopped
+	// hooked is closed when the application's Freeze hook has returned, and live and hookErr hold its results. It is
 	// nil if the hook does not run for this session.
 	hooked  chan struct{}
 	hookErr error
@@ -86,10 +75,10 @@ func (src *Source) runBatch(ctx context.Context, req *wire.SendSessionReq) (*wir
 		return nil, err
 	}
 	b.stopRooms(ctx, req.GetBatch())
-	clock := src.w.cfg.Clock
+	clock := src.cfg.Clock
 	began := clock.Now()
 	b.freezeSessions(req.GetWarm())
-	b.keepIfDoneInTime(func(l *leavingSession) <-chan struct{} { return l.f.settled })
+	b.keepIfDoneInTime(func(l *leavingSession) <-chan struct{} { return l.frozen.Quiescent() })
 	b.takeLiveStates()
 	state := b.captureStates()
 	if len(b.sessions) == 0 {
@@ -117,21 +106,21 @@ func (src *Source) runBatch(ctx context.Context, req *wire.SendSessionReq) (*wir
 // stopRooms stops the ticks and signal handlers of the planned sessions, concurrently. The
 // sessions that can move together, and for which this succeeds within batchSuspendGrace, become the batch.
 func (b *outgoingBatch) stopRooms(ctx context.Context, planned []*wire.PlannedMove) {
-	w := b.src.w
+	cfg := &b.src.cfg
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer w.cfg.Clock.AfterFunc(batchSuspendGrace, cancel).Stop()
+	defer cfg.Clock.AfterFunc(batchSuspendGrace, cancel).Stop()
 	var stopped sync.WaitGroup
 	for _, p := range planned {
 		if !b.src.isBatchable(p) {
 			continue
 		}
-		l := &leavingSession{m: migrate.PartOf(b.m, p.GetSession(), p.GetEpoch())}
+		l := &leavingSession{departure: departure{m: migrate.PartOf(b.m, p.GetSession(), p.GetEpoch())}}
 		b.sessions = append(b.sessions, l)
 		stopped.Add(1)
-		w.spawn(func() {
+		cfg.Spawn(func() {
 			defer stopped.Done()
-			l.resumeRoom, _ = w.rooms.Handlers.Suspend(ctx, l.m.GetSession())
+			l.resumeRoom, _ = cfg.SuspendRoom(ctx, l.m.GetSession())
 		})
 	}
 	stopped.Wait()
@@ -146,7 +135,7 @@ func (b *outgoingBatch) keepIf(stays func(*leavingSession) bool) {
 		if stays(l) {
 			return false
 		}
-		b.src.w.spawn(func() { l.serveAgain(b.src) })
+		b.src.cfg.Spawn(func() { l.serveAgain(b.src) })
 		return true
 	})
 }
@@ -158,18 +147,17 @@ func (l *leavingSession) serveAgain(src *Source) {
 	if l.hooked != nil {
 		<-l.hooked
 	}
-	if l.f == nil {
-		return
+	if l.frozen != nil {
+		src.resumeOrDrop(&l.departure)
 	}
-	src.resumeOrDrop(l.s, l.f, l.m)
 }
 
-// keepIfDoneInTime waits until a step has finished for all sessions of the batch, for batchFreezeGrace at most, and
+// keepIfDoneInTime waits until a step has finished for all sessions of the batch, for BatchFreezeGrace at most, and
 // removes the sessions that are late. The callback returns a channel that is closed when the step has finished for a
 // session, or nil if the session has nothing to wait for.
 func (b *outgoingBatch) keepIfDoneInTime(channelOf func(*leavingSession) <-chan struct{}) {
 	late := make(chan struct{})
-	defer b.src.w.cfg.Clock.AfterFunc(batchFreezeGrace, func() { close(late) }).Stop()
+	defer b.src.cfg.Clock.AfterFunc(BatchFreezeGrace, func() { close(late) }).Stop()
 	b.keepIf(func(l *leavingSession) bool {
 		done := channelOf(l)
 		if done == nil {
@@ -188,8 +176,8 @@ func (b *outgoingBatch) keepIfDoneInTime(channelOf func(*leavingSession) <-chan 
 	})
 }
 
-// freezeSessions freezes each session of the batch whose clients all have a stream to the target, according to the
-// given list. The other sessions leave the batch, so a batch disconnects no client.
+// freezeSessions freezes the sessions that mayFreezeInBatch accepts. The other sessions leave the batch. The list names
+// the clients that have a stream to the target.
 func (b *outgoingBatch) freezeSessions(warmClients [][]byte) {
 	warm := make(map[string][][]byte, len(b.sessions))
 	for _, name := range warmClients {
@@ -197,91 +185,64 @@ func (b *outgoingBatch) freezeSessions(warmClients [][]byte) {
 		warm[session] = append(warm[session], instance)
 	}
 	b.keepIf(func(l *leavingSession) bool {
-		if l.s = b.src.w.findSession(l.m.GetSession()); l.s != nil {
-			l.f = l.s.freezeInBatch(l.m, warm[l.s.id])
-		}
-		return l.f != nil
-	})
-}
-
-// freezeInBatch freezes a session for a move together with others. The list names its clients that have a stream to the
-// target. It returns nil if the session must move alone, for example because a client is missing from the list or a
-// handler is running.
-func (s *session) freezeInBatch(m *wire.Migration, warm [][]byte) *freeze {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.mayFreezeInBatch(m.GetSourceEpoch()) {
-		return nil
-	}
-	for client := range s.connectedMembers() {
-		if !isWarm(warm, client) {
+		own := warm[l.m.GetSession()]
+		var err error
+		l.frozen, l.warm, err = b.src.cfg.Actors.Freeze(l.m, own, func(session Status) error {
+			if !mayFreezeInBatch(session, l.m.GetSourceEpoch(), own) {
+				return errMovesAlone
+			}
 			return nil
-		}
-	}
-	return s.beginFreeze(m.GetId(), warm)
+		})
+		return err == nil
+	})
 }
 
 // takeLiveStates collects the live state of the batch's sessions, by running their Freeze hooks concurrently. A session
 // whose hook is slow leaves the batch.
 func (b *outgoingBatch) takeLiveStates() {
-	w := b.src.w
+	cfg := &b.src.cfg
 	for _, l := range b.sessions {
-		if !w.live.MustMove(l.s.id, l.m.GetSourceEpoch()) {
+		if !cfg.Live.MustMove(l.m.GetSession(), l.m.GetSourceEpoch()) {
 			continue
 		}
 		l.hooked = make(chan struct{})
-		w.spawn(func() {
+		cfg.Spawn(func() {
 			defer close(l.hooked)
-			l.f.live, l.hookErr = w.live.Freeze(l.m)
+			l.live, l.hookErr = cfg.Live.Freeze(l.m)
 		})
 	}
 	b.keepIfDoneInTime(func(l *leavingSession) <-chan struct{} { return l.hooked })
 }
 
-// captureStates returns one snapshot for all sessions of the batch. A session for which captureState returns nil leaves
+// captureStates returns one snapshot for all sessions of the batch. A session that mayTravelInBatch refuses leaves
 // the batch.
 func (b *outgoingBatch) captureStates() *wire.ConnectionState {
-	w := b.src.w
+	cfg := &b.src.cfg
 	batch := &wire.ConnectionState{
 		Version:   migrate.SnapshotVersion,
-		ClusterId: w.cfg.ClusterID(),
+		ClusterId: cfg.ClusterID(),
 		Migration: b.m.GetId(),
 		Target:    b.m.GetTarget().GetWorker(),
 	}
 	b.keepIf(func(l *leavingSession) bool {
-		state := l.captureState()
-		if state != nil {
-			batch.Batch = append(batch.Batch, state)
+		change, known := l.frozen.LastChange()
+		if !mayTravelInBatch(capture{isChangeKnown: known, hookErr: l.hookErr, live: l.live.Data}) {
+			return false
 		}
-		return state != nil
+		batch.Batch = append(batch.Batch, &wire.BatchedState{
+			Pivot:   &wire.BatchedPivot{Session: l.m.GetSession(), Epoch: l.m.GetSourceEpoch(), Change: change, Warm: l.warm},
+			Live:    l.live.Data,
+			HasLive: l.live.Present,
+		})
+		return true
 	})
 	return batch
 }
 
-// captureState returns a frozen session's part of the batch's snapshot. It returns nil if the session must move alone:
-// its activation is missing or out of date, its Freeze hook has failed, or it has too much live state.
-func (l *leavingSession) captureState() *wire.BatchedState {
-	s, epoch := l.s, l.m.GetSourceEpoch()
-	var own wire.ConnectionState
-	s.mu.Lock()
-	known := s.act != nil && s.act.epoch == epoch && !s.stale
-	if known {
-		own.Change = s.act.change
-	}
-	s.mu.Unlock()
-	if !known || l.hookErr != nil || len(l.f.live.Data) > migrate.BatchedLiveBytesMax {
-		return nil
-	}
-	return &wire.BatchedState{
-		Pivot: &wire.BatchedPivot{Session: s.id, Epoch: epoch, Change: own.Change, Warm: l.f.warm},
-		Live:  l.f.live.Data, HasLive: l.f.live.Present,
-	}
-}
-
 // transfer encrypts the batch's snapshot, sends it to the target's address, and returns the outcome of the pivot.
 func (b *outgoingBatch) transfer(state *wire.ConnectionState, addr string) (*wire.TransferResp, error) {
-	w := b.src.w
-	sealed, _, err := migrate.Seal(w.cfg.Seals.Newest(), migrate.BindingOf(w.cfg.ClusterID(), b.m), state, w.cfg.Rand)
+	cfg := &b.src.cfg
+	sealed, _, err := migrate.Seal(cfg.Seals.Newest(), migrate.BindingOf(cfg.ClusterID(), b.m), state, cfg.Rand)
 	if err != nil {
 		return nil, err
 	}
@@ -294,11 +255,11 @@ func (b *outgoingBatch) transfer(state *wire.ConnectionState, addr string) (*wir
 func (b *outgoingBatch) finish(moved []string) {
 	slices.Sort(moved)
 	for _, l := range b.sessions {
-		if _, found := slices.BinarySearch(moved, l.s.id); found || b.src.hasLaterEpoch(l.m) {
-			l.s.finishMove()
+		if _, found := slices.BinarySearch(moved, l.m.GetSession()); found || b.src.hasLaterEpoch(l.m) {
+			l.frozen.HandOver()
 			l.resumeRoom()
 		} else {
-			b.src.w.spawn(func() { l.serveAgain(b.src) })
+			b.src.cfg.Spawn(func() { l.serveAgain(b.src) })
 		}
 	}
 }
@@ -307,7 +268,7 @@ func (b *outgoingBatch) finish(moved []string) {
 // move began.
 func (src *Source) hasLaterEpoch(m *wire.Migration) bool {
 	var sum store.Summary
-	src.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(m.GetSession()) })
+	src.cfg.View(func(st *store.Reader) { sum, _ = st.Session(m.GetSession()) })
 	return sum.Epoch > m.GetSourceEpoch()
 }
 
@@ -318,10 +279,10 @@ func (b *outgoingBatch) abort(why string) *wire.Migration {
 	var ended sync.WaitGroup
 	ended.Add(len(b.sessions))
 	for i, l := range b.sessions {
-		b.src.w.spawn(func() {
+		b.src.cfg.Spawn(func() {
 			defer ended.Done()
 			defer l.resumeRoom()
-			records[i] = b.src.abortMove(l.s, l.f, l.m, why)
+			records[i] = b.src.abortMove(&l.departure, why)
 		})
 	}
 	ended.Wait()

@@ -1,4 +1,4 @@
-package worker
+package move
 
 import (
 	"context"
@@ -43,17 +43,17 @@ type foreignMove struct {
 // watch polls the source's cell until the move is over at this target. It gives the move up if that cell has ended the
 // move without this node, or has not answered for transferTimeout.
 func (f foreignMove) watch() {
-	w := f.t.w
-	for heard := w.cfg.Clock.Now(); env.Sleep(w.ctx, w.cfg.Clock, foreignPollEvery) == nil && !f.in.isClosed(); {
-		ctx, cancel := context.WithTimeout(w.ctx, transferTimeout)
-		m, err := w.cfg.SourceCells.Migration(ctx, f.cell, f.in.m.GetId())
+	t := f.t
+	for heard := t.cfg.Clock.Now(); env.Sleep(t.ctx, t.cfg.Clock, foreignPollEvery) == nil && !f.in.isClosed(); {
+		ctx, cancel := context.WithTimeout(t.ctx, transferTimeout)
+		m, err := t.cfg.SourceCells.Migration(ctx, f.cell, f.in.m.GetId())
 		cancel()
 		switch {
 		case err == nil && m.GetPhase() == wire.Phase_PHASE_BEGUN:
-			heard = w.cfg.Clock.Now()
+			heard = t.cfg.Clock.Now()
 		case f.in.hasPivotInFlight():
-		case err == nil, wire.CodeOf(err) == wire.Code_UNKNOWN_MIGRATION, w.cfg.Clock.Now()-heard > transferTimeout:
-			f.t.rejectIncoming(f.in, wire.Code_MIGRATION_ENDED)
+		case err == nil, wire.CodeOf(err) == wire.Code_UNKNOWN_MIGRATION, t.cfg.Clock.Now()-heard > transferTimeout:
+			t.rejectIncoming(f.in, wire.Code_MIGRATION_ENDED)
 		}
 	}
 }
@@ -61,16 +61,39 @@ func (f foreignMove) watch() {
 // export commits the pivot in the source's cell, with retries. After an error the pivot may have been committed
 // nevertheless. The leader of that cell then has the session imported here without an owner.
 func (f foreignMove) export(pivot *wire.CommitPivot) (*wire.ExportResp, error) {
-	w := f.t.w
-	ctx, cancel := context.WithTimeout(w.ctx, transferTimeout)
+	t := f.t
+	ctx, cancel := context.WithTimeout(t.ctx, transferTimeout)
 	defer cancel()
-	began := w.cfg.Clock.Now()
+	began := t.cfg.Clock.Now()
 	for pause := exportRetryMin; ; pause = min(2*pause, resumePause) {
-		resp, err := w.cfg.SourceCells.Export(ctx, f.cell, pivot)
+		resp, err := t.cfg.SourceCells.Export(ctx, f.cell, pivot)
 		again := err != nil && wire.CodeOf(err).Retryable() ||
-			resp.GetResult().GetCode() == wire.Code_RETRY && w.cfg.Clock.Now()-began < exportRefusalMax
-		if !again || env.Sleep(ctx, w.cfg.Clock, pause) != nil {
+			resp.GetResult().GetCode() == wire.Code_RETRY && t.cfg.Clock.Now()-began < exportRefusalMax
+		if !again || env.Sleep(ctx, t.cfg.Clock, pause) != nil {
 			return resp, err
 		}
 	}
+}
+
+// exportFromOtherCell commits the pivot of a move from another cell in the log of that cell. It returns the command
+// that imports the session into this cell, and the migration's record. If the pivot fails, it reports the failure to
+// the source through finishArrival, and returns nil.
+func (t *Target) exportFromOtherCell(in *incoming, a *arrival, pivot *wire.CommitPivot) (*wire.Command, *wire.Migration) {
+	if t.refuseIfNoClientWarm(in, a, pivot.GetWarm()) {
+		return nil, nil
+	}
+	resp, err := foreignMove{t, in, *in.sourceCell}.export(pivot)
+	switch res := resp.GetResult(); {
+	case err != nil:
+		t.rejectIncoming(in, wire.Code_RETRY)
+		t.finishArrival(in, a, nil, err)
+	case res.GetCode() != wire.Code_OK:
+		if res.GetCode() != wire.Code_CHANGE_MISMATCH { // otherwise the source captures the state again
+			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
+		}
+		t.finishArrival(in, a, &wire.TransferResp{Code: res.GetCode(), Migration: res.GetMigration()}, nil)
+	default:
+		return &wire.Command{Kind: &wire.Command_ImportSessions{ImportSessions: resp.GetImport()}}, res.GetMigration()
+	}
+	return nil, nil
 }

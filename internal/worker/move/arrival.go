@@ -1,20 +1,16 @@
-package worker
+package move
 
 import (
-	"cmp"
 	"context"
 	"sync/atomic"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/migrate"
 )
 
-// The target's side of a transfer ("Life of a move", steps 6 and 7): it
-// collects the snapshot's chunks, unseals it and commits the pivot.
+// The target's side of a transfer ("Life of a move", step 6): it collects the snapshot's chunks, and unseals it.
 
 // arrivingBytesMax bounds the bytes of all snapshots that a node is receiving:
 // eight of the largest size, thousands of the usual size. Unsealing a snapshot
@@ -80,7 +76,7 @@ func (t *Target) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.Tra
 		return a.resp, a.err
 	case <-ctx.Done():
 		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the pivot is not committed yet")
-	case <-t.w.ctx.Done():
+	case <-t.ctx.Done():
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	}
 }
@@ -99,7 +95,7 @@ func (t *Target) respondToUnexpectedTransfer(req *wire.TransferReq) (*wire.Trans
 	case wire.Phase_PHASE_ABORTED, wire.Phase_PHASE_FAILED:
 		return nil, wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over: %s", m.GetWhy())
 	case wire.Phase_PHASE_BEGUN:
-		if proto.Equal(m.GetTarget(), t.w.selfAsOwner()) {
+		if proto.Equal(m.GetTarget(), t.cfg.Self()) {
 			return nil, errMoveEnded
 		}
 		return nil, wire.Errorf(wire.Code_TARGET_STALE, "this is not the incarnation that the migration names: the target has restarted")
@@ -191,111 +187,6 @@ func (in *incoming) hasPivotInFlight() bool {
 	return in.pivots > 0
 }
 
-// proposePivot decrypts a complete snapshot and proposes the pivot. The outcome, or any error, is reported through
-// finishArrival. The last argument lists the clients that the source expects to be connected here.
-//
-// The pivot is queued at the session's actor like any other operation, so no other command of the session is in flight
-// with it. The state in its result is therefore the newest when it becomes the activation, and a freeze for the next
-// move waits for it.
-func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Incoming, warm [][]byte) {
-	state, digest, err := t.unsealSnapshot(ctx, in, whole)
-	if err != nil {
-		t.finishArrival(in, a, nil, err)
-		return
-	}
-	if in.m.IsBatch() {
-		t.proposeBatchPivot(in, a, state, digest)
-		return
-	}
-	pivot := &wire.CommitPivot{
-		Migration: in.m.GetId(),
-		Change:    state.GetChange(),
-		Digest:    digest,
-		Attested:  state.GetMigration(),
-		Warm:      warm,
-	}
-	cmd := &wire.Command{Kind: &wire.Command_Pivot{Pivot: pivot}}
-	var exported *wire.Migration // set if the pivot is committed in another cell, and cmd is the import
-	var with carried
-	var proposed, settled time.Duration
-	if in.sourceCell != nil {
-		proposed = t.w.cfg.Clock.Now()
-		if cmd, exported = t.exportFromOtherCell(in, a, pivot); cmd == nil {
-			return
-		}
-	}
-	t.w.withSession(in.m.GetSession(), func(s *session) {
-		s.enqueueOp(op{
-			// Wait out a freeze: this node may still be the source of an earlier move.
-			park: true,
-			build: func(*session) []*wire.Command {
-				if exported != nil {
-					return []*wire.Command{cmd}
-				}
-				if t.refuseIfNoClientWarm(in, a, warm) {
-					return nil
-				}
-				proposed = t.w.cfg.Clock.Now()
-				return []*wire.Command{cmd}
-			},
-			before: func(s *session, res []*wire.Result) {
-				settled = t.w.cfg.Clock.Now()
-				with = s.installCarriedState(res[0], state, cmp.Or(exported, res[0].GetMigration()).GetDigest() == digest)
-			},
-			done: func(s *session, res []*wire.Result, err error) {
-				resp := in.handlePivotResult(s, res, err, with)
-				resp.Migration = cmp.Or(exported, resp.Migration)
-				resp.CommitUs = uint64(max(settled-proposed, 0).Microseconds())
-				t.finishArrival(in, a, resp, nil)
-			},
-		})
-	})
-}
-
-// installCarriedState hands the live state from a move's snapshot to the application, if the pivot
-// has succeeded. The boolean says whether the log's record of the pivot has the digest of this very snapshot. If not,
-// the snapshot is ignored, and the live state counts as lost (H4). s.mu is not held.
-func (s *session) installCarriedState(r *wire.Result, state *wire.ConnectionState, committed bool) (with carried) {
-	if r.GetCode() != wire.Code_OK || r.GetRow() == nil {
-		return with
-	}
-	with.gap = s.beginEpoch(r, live.State{Data: state.GetLive(), Present: state.GetHasLive() && committed})
-	return with
-}
-
-// refuseIfNoClientWarm refuses a snapshot with CLIENT_CANNOT_REACH, and reports true, if the source has listed clients
-// as connected to this target, and none of them is connected any more.
-func (t *Target) refuseIfNoClientWarm(in *incoming, a *arrival, warm [][]byte) bool {
-	refused := len(warm) > 0 && !in.isAnyClientWarm(warm)
-	if refused {
-		t.finishArrival(in, a, &wire.TransferResp{Code: wire.Code_CLIENT_CANNOT_REACH}, nil)
-	}
-	return refused
-}
-
-// exportFromOtherCell commits the pivot of a move from another cell in the log of that cell. It returns the command
-// that imports the session into this cell, and the migration's record. If the pivot fails, it reports the failure to
-// the source through finishArrival, and returns nil.
-func (t *Target) exportFromOtherCell(in *incoming, a *arrival, pivot *wire.CommitPivot) (*wire.Command, *wire.Migration) {
-	if t.refuseIfNoClientWarm(in, a, pivot.GetWarm()) {
-		return nil, nil
-	}
-	resp, err := foreignMove{t, in, *in.sourceCell}.export(pivot)
-	switch res := resp.GetResult(); {
-	case err != nil:
-		t.rejectIncoming(in, wire.Code_RETRY)
-		t.finishArrival(in, a, nil, err)
-	case res.GetCode() != wire.Code_OK:
-		if res.GetCode() != wire.Code_CHANGE_MISMATCH { // otherwise the source captures the state again
-			t.rejectIncoming(in, wire.Code_MIGRATION_ENDED)
-		}
-		t.finishArrival(in, a, &wire.TransferResp{Code: res.GetCode(), Migration: res.GetMigration()}, nil)
-	default:
-		return &wire.Command{Kind: &wire.Command_ImportSessions{ImportSessions: resp.GetImport()}}, res.GetMigration()
-	}
-	return nil, nil
-}
-
 // unsealSnapshot verifies and decrypts a complete snapshot.
 func (t *Target) unsealSnapshot(ctx context.Context, in *incoming, whole *migrate.Incoming) (*wire.ConnectionState, uint64, error) {
 	sealed, err := whole.VerifiedSnapshot()
@@ -310,9 +201,9 @@ func (t *Target) unsealSnapshot(ctx context.Context, in *incoming, whole *migrat
 	if err != nil {
 		return nil, 0, err
 	}
-	state, digest, err := migrate.Unseal(key, migrate.BindingOf(t.w.cfg.ClusterID(), in.m), sealed)
+	state, digest, err := migrate.Unseal(key, migrate.BindingOf(t.cfg.ClusterID(), in.m), sealed)
 	if err == nil {
-		t.w.cfg.Logger.Debug("a snapshot has arrived", "session", state.GetSession(), "migration", state.GetMigration(),
+		t.cfg.Logger.Debug("a snapshot has arrived", "session", state.GetSession(), "migration", state.GetMigration(),
 			"bytes", len(sealed), "generation", generation, "connections", state.GetConnections())
 	}
 	return state, digest, err
@@ -323,11 +214,11 @@ func (t *Target) unsealSnapshot(ctx context.Context, in *incoming, whole *migrat
 // key that has been deleted.
 func (t *Target) awaitSealKey(ctx context.Context, generation uint64) (migrate.SealKey, error) {
 	for {
-		changed := t.w.changed.nextWake()
-		if key, ok := t.w.cfg.Seals.SealKeyOf(generation); ok {
+		changed := t.cfg.Changed()
+		if key, ok := t.cfg.Seals.SealKeyOf(generation); ok {
 			return key, nil
 		}
-		newest := t.w.cfg.Seals.Newest().Generation
+		newest := t.cfg.Seals.Newest().Generation
 		if generation <= newest {
 			return migrate.SealKey{}, wire.Errorf(
 				wire.Code_KEY_UNKNOWN,
@@ -341,7 +232,7 @@ func (t *Target) awaitSealKey(ctx context.Context, generation uint64) (migrate.S
 		case <-ctx.Done():
 			return migrate.SealKey{}, wire.Errorf(wire.Code_KEY_UNKNOWN,
 				"the snapshot was sealed with generation %d of the key ring, which the target has not received in time", generation)
-		case <-t.w.ctx.Done():
+		case <-t.ctx.Done():
 			return migrate.SealKey{}, wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 		}
 	}

@@ -1,4 +1,4 @@
-package worker
+package move
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/migrate"
 )
 
@@ -60,9 +61,9 @@ func (in *incoming) withPhaseOf(batch *wire.Migration) *wire.Migration {
 func (t *Target) awaitWarmBatch(ctx context.Context, in *incoming, req *wire.WarmReq) (*wire.WarmResp, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(t.w.ctx, cancel)()
+	defer context.AfterFunc(t.ctx, cancel)()
 	if us := req.GetPartialAfterUs(); us > 0 {
-		defer t.w.cfg.Clock.AfterFunc(time.Duration(us)*time.Microsecond, cancel).Stop()
+		defer t.cfg.Clock.AfterFunc(time.Duration(us)*time.Microsecond, cancel).Stop()
 	}
 	resp := &wire.WarmResp{}
 	for _, name := range req.GetClients() {
@@ -78,7 +79,7 @@ func (t *Target) awaitWarmBatch(ctx context.Context, in *incoming, req *wire.War
 // first.
 func (in *incoming) awaitClient(ctx context.Context, instance []byte) bool {
 	for {
-		changed := in.changed.nextWake()
+		changed := in.nextChange()
 		switch {
 		case in.isAnyClientWarm([][]byte{instance}):
 			return true
@@ -95,7 +96,7 @@ func (in *incoming) awaitClient(ctx context.Context, instance []byte) bool {
 // arrivingSession is the target's state of one session in a pivot that moves many sessions together. The session's
 // actor is blocked until the pivot has a result.
 type arrivingSession struct {
-	s     *session
+	actor Reserved
 	part  *incoming
 	state *wire.BatchedState
 }
@@ -112,10 +113,10 @@ func (t *Target) proposeBatchPivot(in *incoming, a *arrival, state *wire.Connect
 	for _, arriving := range sessions {
 		pivot.Batch = append(pivot.Batch, arriving.state.GetPivot())
 	}
-	proposed := t.w.cfg.Clock.Now()
-	t.w.propose([]*wire.Command{{Kind: &wire.Command_Pivot{Pivot: pivot}}}, func(res []*wire.Result, err error) {
-		t.w.spawn(func() {
-			took := t.w.cfg.Clock.Now() - proposed
+	proposed := t.cfg.Clock.Now()
+	t.cfg.Propose([]*wire.Command{{Kind: &wire.Command_Pivot{Pivot: pivot}}}, func(res []*wire.Result, err error) {
+		t.cfg.Spawn(func() {
+			took := t.cfg.Clock.Now() - proposed
 			outcome := &wire.Result{Code: wire.CodeOf(err)}
 			if err == nil {
 				outcome = res[0]
@@ -138,8 +139,8 @@ func (t *Target) reserveArrivingSessions(in *incoming, states []*wire.BatchedSta
 		if part == nil || len(warm) > 0 && !part.isAnyClientWarm(warm) {
 			continue
 		}
-		if s := t.w.reserveSession(id); s != nil {
-			sessions = append(sessions, arrivingSession{s, part, state})
+		if actor := t.cfg.Actors.Reserve(id); actor != nil {
+			sessions = append(sessions, arrivingSession{actor, part, state})
 		}
 	}
 	return sessions
@@ -149,7 +150,6 @@ func (t *Target) reserveArrivingSessions(in *incoming, states []*wire.BatchedSta
 // those that have moved. It returns the response for the source once all sessions have handled their results.
 func (t *Target) activateBatch(sessions []arrivingSession, outcome *wire.Result, digest uint64) *wire.TransferResp {
 	resp := &wire.TransferResp{Code: outcome.GetCode(), Migration: outcome.GetMigration()}
-	committed := outcome.GetMigration().GetDigest() == digest
 	var handled sync.WaitGroup
 	handled.Add(len(sessions))
 	for i, arriving := range sessions {
@@ -158,24 +158,18 @@ func (t *Target) activateBatch(sessions []arrivingSession, outcome *wire.Result,
 			res = outcome.GetBatch()[i]
 		}
 		if res.GetCode() == wire.Code_OK {
-			resp.Moved = append(resp.Moved, arriving.s.id)
+			resp.Moved = append(resp.Moved, arriving.part.m.GetSession())
 		}
-		t.w.spawn(func() { arriving.activate(res, committed, handled.Done) })
+		h := &handover{
+			t:      t,
+			in:     arriving.part,
+			live:   live.State{Data: arriving.state.GetLive(), Present: arriving.state.GetHasLive()},
+			digest: digest,
+			record: outcome.GetMigration(),
+			report: func(*wire.TransferResp) { handled.Done() },
+		}
+		t.cfg.Spawn(func() { arriving.actor.Activate(res, h) })
 	}
 	handled.Wait()
 	return resp
-}
-
-// activate handles one session's result of the pivot, and so activates the session if it has moved. It then calls the
-// callback and runs the session's actor. The boolean says whether the log's record of the pivot has the digest of this
-// snapshot; if not, the live state counts as lost.
-func (a arrivingSession) activate(result *wire.Result, committed bool, done func()) {
-	var with carried
-	state := &wire.ConnectionState{Live: a.state.GetLive(), HasLive: a.state.GetHasLive()}
-	a.s.finishCommit([]*wire.Result{result}, nil,
-		func(s *session, res []*wire.Result) { with = s.installCarriedState(res[0], state, committed) },
-		func(res []*wire.Result, err error) {
-			a.part.handlePivotResult(a.s, res, err, with)
-			done()
-		})
 }
