@@ -19,7 +19,18 @@ export {
   type WriteOptions,
 } from './client/session.js'
 export type { Presence, Sender } from './client/signals.js'
-export type { Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals, TaskOutput } from './client/types.js'
+export type { Stream } from './client/stream.js'
+export type {
+  Arguments,
+  Calls,
+  EventOf,
+  PresenceOf,
+  Queries,
+  Reply,
+  Signals,
+  Streams,
+  TaskOutput,
+} from './client/types.js'
 export { narrow, type PushEvent } from './client/values.js'
 
 export interface ConnectOptions extends ClientOptions {

@@ -8,7 +8,7 @@ import { decodeFrame, encodeFrame } from '../dist/client/frames.js'
 
 const read = path => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')
 const vectors = JSON.parse(read('docs/protocol.json')),
-  proto = read('internal/wire/client.proto')
+  proto = read('internal/wire/client.proto') + read('internal/wire/code.proto')
 const camel = name => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())
 const bytes = hex => new Uint8Array(Buffer.from(hex, 'hex'))
 
@@ -45,7 +45,7 @@ test('the frames of nodes are decoded', () => {
     const [[kind, want]] = Object.entries(named('ServerFrame', vector.fields))
     assertAgrees(decodeFrame(bytes(vector.hex)), { ...want, kind })
   }
-  assert.equal(new Set(decoded.map(v => v.kind)).size, 12)
+  assert.equal(new Set(decoded.map(v => v.kind)).size, 13)
   assert.throws(() => decodeFrame(bytes('0a')), RangeError)
 })
 
@@ -54,10 +54,7 @@ test('the frames of clients are encoded', () => {
   let encoded = 0
   for (const vector of vectors.frames.filter(v => v.from === 'client')) {
     const [[kind, fields]] = Object.entries(named('ClientFrame', vector.fields))
-    if (
-      kind.startsWith('stream') ||
-      [kind, ...Object.keys(fields).flatMap(name => [name, `${kind}.${name}`])].some(name => unused.includes(name))
-    )
+    if ([kind, ...Object.keys(fields).flatMap(name => [name, `${kind}.${name}`])].some(name => unused.includes(name)))
       continue
     assert.equal(Buffer.from(encodeFrame(kind, fields)).toString('hex'), vector.hex, vector.about)
     encoded++

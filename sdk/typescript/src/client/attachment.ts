@@ -120,6 +120,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   /** Is called when the cluster has lost the instance, and a new instance takes its place. */
   protected abstract restart(error: BatonError): void
   protected abstract ended(error: unknown): void
+  /** Is called when an owner begins to serve on the channel `unfrozen`: after each Attached, and after Unfrozen. */
+  protected served(): void {}
 
   /** The channel for requests, if there is one at present. */
   protected get outlet(): Channel | undefined {
@@ -366,6 +368,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     this.#set({ is: 'live', node: frame.node.name || frame.node.id, planned: frame.pivoted, pauseMs, gap: frame.gap })
     if (frame.pivoted) channel.send('confirm', { epoch: frame.epoch })
     if (!hasRequests) this.resume()
+    this.served()
   }
 
   #onOwnerFrame(channel: Channel, frame: Frame): void {
@@ -378,7 +381,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
       case 'unfrozen':
         this.#dropWarm()
         this.#frozenAt = undefined
-        return this.resume()
+        this.resume()
+        return this.served()
       case 'redirect':
         return this.reattach()
       case 'bye': {

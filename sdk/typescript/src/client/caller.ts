@@ -1,8 +1,10 @@
 import { type Access, Attachment, type AttachmentOptions } from './attachment.js'
+import { toText } from './bytes.js'
 import { againCodes, BatonError, elsewhereCodes, errorOf, fullCodes } from './errors.js'
 import type { Fields, Frame } from './frames.js'
 import type { Channel } from './socket.js'
-import { after, backoff, type Limit, now, Pause, watchLimit } from './time.js'
+import { detachedEnd, type StreamLink } from './stream-link.js'
+import { after, backoff, type Limit, now, Pause, waitAtMost, watchLimit } from './time.js'
 
 /** So many requests are on their way at most: half of the replies that a session keeps for a client. */
 const inFlightMax = 32
@@ -43,6 +45,8 @@ interface Call extends Request {
  */
 export class Caller extends Attachment {
   onsignals: ((frame: Frame<'signals'>) => void) | undefined
+  /** The streams that are not released yet. They belong to the tab, so they outlast the instance. */
+  readonly streams = new Set<StreamLink>()
   readonly #sent = new Map<number, Call>()
   readonly #outcomes = new Set<Promise<unknown>>()
   readonly #attachWaiters = new Set<(error?: unknown) => void>()
@@ -68,7 +72,7 @@ export class Caller extends Attachment {
   }
 
   isWaiting(): boolean {
-    return this.#sent.size > 0 || !this.outlet
+    return this.#sent.size > 0 || !this.outlet || [...this.streams].some(stream => stream.isWaiting)
   }
 
   request(request: Request): Promise<Response> {
@@ -103,6 +107,14 @@ export class Caller extends Attachment {
     )
   }
 
+  /** Sends the call that opens a stream, and then carries the stream's frames. */
+  openStream(stream: StreamLink, request: Request): void {
+    this.streams.add(stream)
+    void stream.released.then(() => this.streams.delete(stream))
+    const id = this.request(request).then(response => toText(response.payload))
+    stream.open(id, () => this.unfrozen)
+  }
+
   whenAttached(limit: Limit): Promise<void> {
     let stopLimit: (() => void) | undefined, settle: (error?: unknown) => void
     return this.#track(
@@ -126,9 +138,12 @@ export class Caller extends Attachment {
     await Promise.allSettled(this.#outcomes)
   }
 
-  /** Waits for all requests, and then leaves the session. No request may follow. */
+  /** Cancels the streams, waits for all requests, and then leaves the session. No request may follow. */
   async leave(): Promise<void> {
+    for (const stream of this.streams) stream.cancel(detachedEnd())
     await this.settled()
+    const releases = [...this.streams].map(stream => stream.released)
+    if (this.outlet && releases.length > 0) await waitAtMost(detachMs, Promise.all(releases))
     if (this.outlet && !this.listens) {
       this.outlet.send('detach', {})
       await this.#left.wait(detachMs)
@@ -136,8 +151,9 @@ export class Caller extends Attachment {
     this.end()
   }
 
-  /** Fails all requests at once, and then leaves the session. */
+  /** Fails all requests and streams at once, and then leaves the session. */
   abandon(error: unknown): Promise<void> {
+    for (const stream of this.streams) stream.cancel({ error })
     this.#rejectAll(error)
     return this.leave()
   }
@@ -252,12 +268,17 @@ export class Caller extends Attachment {
     this.#number()
   }
 
+  protected served(): void {
+    for (const stream of this.streams) stream.follow()
+  }
+
   protected acknowledge(channel: Channel): void {
     channel.send('pushAck', { ack: this.#unanswered })
   }
 
   protected receive(frame: Frame): void {
     if (frame.kind === 'signals') this.onsignals?.(frame)
+    if (frame.kind === 'streamOutput') [...this.streams].find(stream => stream.id === frame.stream)?.receive(frame)
     const call = frame.kind === 'response' && frame.epoch >= this.epoch && this.#sent.get(frame.seq)
     if (!call) return
     this.epoch = frame.epoch
@@ -309,6 +330,7 @@ export class Caller extends Attachment {
   protected ended(error: unknown = new BatonError('not_attached', 'the page has left the session')): void {
     this.#stopRetry?.()
     this.#left.wake()
+    for (const stream of this.streams) stream.drop(error)
     this.#rejectAll(error)
   }
 

@@ -40,6 +40,7 @@ const codes: Record<number, string> = {
   145: 'wrong_cluster',
   147: 'wrong_version name_in_use not_authorised',
   160: 'unavailable not_leader retry shutting_down overloaded deadline_exceeded internal',
+  200: 'stream_lost stream_moved stream_ended stream_too_slow',
   223: 'connection_full',
   340: 'quota_exceeded permission_denied revoked logged_out',
   350: 'bad_payload inbox_full task_running task_superseded task_lost handler_timeout',
@@ -47,6 +48,7 @@ const codes: Record<number, string> = {
   381: 'too_many_keys',
   400: 'no_app app_crashed',
   420: 'collections_full too_many_items',
+  460: 'upgrade_not_final',
 }
 const names = new Map(
   Object.entries(codes).flatMap(([first, run]) => run.split(' ').map((name, i) => [Number(first) + i, name] as const)),

@@ -71,6 +71,7 @@ const clientFrames = {
   confirm: [9, { epoch: 1 }],
   signal: [14, { name: 1, payload: 2 }],
   signalsWanted: [15, { mark: 1 }],
+  streamInput: [24, { stream: 1, received: 2, paused: 3, number: 4, message: 5, leave: 6, status: 7, text: 8 }],
 } as const
 
 export type ClientKind = keyof typeof clientFrames
@@ -115,12 +116,17 @@ class Message {
   text(field: number): string {
     return toText(this.bytes(field)) ?? ''
   }
+  list(field: number): Uint8Array[] {
+    return (this.#values[field] as Uint8Array[]) ?? []
+  }
   messages(field: number): Message[] {
-    return (this.#values[field] ?? []).map(bytes => new Message(bytes as Uint8Array))
+    return this.list(field).map(bytes => new Message(bytes))
   }
 }
 
 const node = (m = new Message(noBytes)) => ({ id: m.text(1), name: m.text(2), host: m.text(3), port: m.number(4) })
+
+const streamEnd = (m: Message) => ({ reason: m.number(1), code: m.number(2), message: m.text(3), status: m.number(4) })
 
 /** The decoders, by their field numbers in ServerFrame. */
 const serverFrames = {
@@ -192,6 +198,15 @@ const serverFrames = {
         code: m.number(5),
         message: m.text(6),
       })),
+  }),
+  24: (m: Message) => ({
+    kind: 'streamOutput' as const,
+    stream: m.text(1),
+    taken: m.number(2),
+    first: m.number(3),
+    pieces: m.list(4),
+    end: m.messages(5).map(streamEnd)[0],
+    released: m.number(6) > 0,
   }),
   30: () => ({ kind: 'ackWanted' as const }),
 }

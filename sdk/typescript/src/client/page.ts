@@ -5,6 +5,7 @@ import { Follower } from './follower.js'
 import { Listeners } from './listeners.js'
 import type { Login } from './login.js'
 import { type Listener, SignalReceiver, SignalSender } from './signals.js'
+import { detachedEnd, type StreamLink } from './stream-link.js'
 import { after, type Limit, now } from './time.js'
 import type { PushEvent } from './values.js'
 
@@ -45,7 +46,7 @@ export class Page {
     () => this.#callers.guest,
     () => this.access.starts.of(this.access.id) !== undefined,
   )
-  /** The reasons to be a member, beside a presence: `attach`, each `join`, and each call or `attach` that is under way. */
+  /** The reasons to be a member, beside a presence: `attach`, each `join`, each stream, and each call or `attach` that is under way. */
   readonly #reasons = new Set<object>()
   #detaches = 0
   readonly #usedUntil = { guest: 0, reader: 0 }
@@ -98,6 +99,18 @@ export class Page {
       if (keepsCaller) this.#usedUntil[role] = now() + idleMs
       if (!caller.isBusy) this.#reconcileIn(0)
     }
+  }
+
+  /** Opens a stream with a call. The stream fails if there is no place for the page, because HTTP cannot carry it. */
+  openStream(stream: StreamLink, request: Request): void {
+    const guest = this.#caller('guest')
+    this.#reasons.add(stream)
+    guest.openStream(stream, request)
+    void stream.released.then(() => {
+      const keepsGuest = this.#reasons.delete(stream) && guest.hasBeenLive && guest === this.#callers.guest
+      if (keepsGuest) this.#usedUntil.guest = now() + idleMs
+      this.#reconcileIn(0)
+    })
   }
 
   async attach(limit: Limit): Promise<void> {
@@ -157,6 +170,10 @@ export class Page {
     this.#reasons.delete(attached)
     this.#usedUntil.guest = this.#usedUntil.reader = 0
     this.clearPresence()
+    for (const stream of this.#callers.guest?.streams ?? []) {
+      stream.cancel(detachedEnd())
+      this.#reasons.delete(stream)
+    }
     do {
       await Promise.all([this.settled(), this.#callers.reader?.settled()])
       await new Promise<void>(resolve => after(0, resolve))

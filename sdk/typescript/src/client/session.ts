@@ -1,5 +1,6 @@
 import type { Access, State } from './attachment.js'
 import { noBytes, randomBytes, sha256, toBase64, toBytes, toHex, toText } from './bytes.js'
+import type { Request } from './caller.js'
 import type { Connection } from './connection.js'
 import { BatonError, hasCode } from './errors.js'
 import type { Answer, HTTPTransport } from './http.js'
@@ -9,9 +10,23 @@ import type { Login } from './login.js'
 import { type Membership, Page } from './page.js'
 import type { Presence, Sender } from './signals.js'
 import type { Starts } from './starts.js'
+import { Stream } from './stream.js'
+import { StreamLink } from './stream-link.js'
+import { StreamWebSocket } from './stream-websocket.js'
 import type { Limit } from './time.js'
 import { Tokens } from './tokens.js'
-import type { AnyType, Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals } from './types.js'
+import type {
+  AnyType,
+  Arguments,
+  Calls,
+  EventOf,
+  PresenceOf,
+  Queries,
+  Reply,
+  Signals,
+  StreamArguments,
+  Streams,
+} from './types.js'
 import {
   copyBytes,
   decodeReply,
@@ -213,8 +228,9 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Undoes `attach` and `setPresence`, waits for the outcome of all earlier requests, and then leaves the session, unless
-   * something else keeps the page a member by then. It never fails. Listeners go on, and so may later requests.
+   * Undoes `attach` and `setPresence`, cancels the streams, and waits for the outcome of all earlier requests. It then
+   * leaves the session, unless something else keeps the page a member by then. It never fails. Listeners go on, and so
+   * may later requests.
    */
   async detach(): Promise<void> {
     await this.#page?.detach()
@@ -321,6 +337,29 @@ export class Session<T extends AnyType = AnyType> {
     } finally {
       started()
     }
+  }
+
+  /**
+   * Opens a stream, whose hook `open` gets the argument as JSON. The stream can be used at once, and makes the page a
+   * member. `timeoutMs` limits only the opening, while `signal` cancels the stream at any time. It throws a TypeError
+   * for an argument that is not JSON, and for a handle without a ticket or credentials. The stream reports all other errors.
+   */
+  stream<Name extends keyof Streams<T> & string>(
+    name: Name,
+    ...[argument, options = {}]: StreamArguments<Streams<T>[Name], RequestOptions>
+  ): Stream<Streams<T>[Name]['input'], Streams<T>[Name]['output']> {
+    return new Stream(this.#openStream(name, argument, options))
+  }
+
+  /**
+   * Is like `stream`, but returns an object that libraries can use as a WebSocket. It stays `OPEN` while the page
+   * reconnects, and keeps what is sent meanwhile. A message of JSON arrives as its text.
+   */
+  webSocket<Name extends keyof Streams<T> & string>(
+    name: Name,
+    ...[argument, options = {}]: StreamArguments<Streams<T>[Name], RequestOptions>
+  ): WebSocket {
+    return new StreamWebSocket(this.#openStream(name, argument, options)) as WebSocket
   }
 
   /**
@@ -434,6 +473,29 @@ export class Session<T extends AnyType = AnyType> {
     return (this.#ticket = writeTicket(access as Ticket))
   }
 
+  #openStream(name: string, argument: unknown, options: RequestOptions): StreamLink {
+    const page = this.#needPage()
+    const method = `baton.stream.open/${name}`
+    const payload = encodeJSON(argument)
+    const stream = new StreamLink(this.#shared.login, options.signal)
+    try {
+      // An abort lets the call go on, because the page needs the stream's id to close it.
+      page.openStream(stream, { ...this.#pageRequest(true, method, payload, options), signal: undefined })
+    } catch (error) {
+      stream.drop(error)
+    }
+    return stream
+  }
+
+  #pageRequest(writes: boolean, method: string, payload: Uint8Array, options: RequestOptions): Request {
+    // The node would end the channel at such a request, each time that it is sent.
+    if (toBytes(method).length > methodBytesMax)
+      throw new BatonError('bad_request', `a method has at most ${methodBytesMax} bytes`)
+    if (payload.length > payloadBytesMax + 4096)
+      throw new BatonError('request_too_large', `an input has at most ${payloadBytesMax} bytes`)
+    return { ...this.#limit(options), writes, method, payload, traceparent: options.traceparent?.slice(0, 55) }
+  }
+
   #needPage(): Page {
     if (!this.#page) throw new TypeError('only a handle with a ticket or credentials can attach')
     return this.#page
@@ -472,18 +534,7 @@ export class Session<T extends AnyType = AnyType> {
   ): Promise<{ value: any; lastPush: string }> {
     const decodeRoute = route.isRaw ? copyBytes : decodeReply
     if (this.#page && options.idempotencyKey === undefined && !options.open) {
-      // The node would end the channel at such a request, each time that it is sent.
-      if (toBytes(method).length > methodBytesMax)
-        throw new BatonError('bad_request', `a method has at most ${methodBytesMax} bytes`)
-      if (payload.length > payloadBytesMax + 4096)
-        throw new BatonError('request_too_large', `an input has at most ${payloadBytesMax} bytes`)
-      const response = await this.#page.request({
-        ...this.#limit(options),
-        writes,
-        method,
-        payload,
-        traceparent: options.traceparent?.slice(0, 55),
-      })
+      const response = await this.#page.request(this.#pageRequest(writes, method, payload, options))
       if (response) return { value: (decode ?? decodeRoute)(response.payload), lastPush: response.lastPush }
     }
     const key = writes ? (options.idempotencyKey ?? randomKey()) : undefined

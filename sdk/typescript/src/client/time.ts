@@ -67,6 +67,17 @@ export function within<T>(limit: Limit, promise: Promise<T>, timeoutError: () =>
   })
 }
 
+/** Waits for a promise that never fails, and reports whether it has resolved in time. */
+export function waitAtMost(ms: number, promise: Promise<unknown>): Promise<boolean> {
+  return new Promise(resolve => {
+    const cancel = after(ms, () => resolve(false))
+    void promise.then(() => {
+      cancel()
+      resolve(true)
+    })
+  })
+}
+
 /** Calls `giveUp` at the timeout, or with `aborted` when the signal aborts. It returns a function that cancels both. */
 export function watchLimit({ timeoutMs, signal }: Limit, giveUp: (aborted: boolean) => void): () => void {
   const onAbort = () => giveUp(true),

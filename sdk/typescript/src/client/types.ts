@@ -1,7 +1,9 @@
 // The types that a session type gives to the inputs and replies of its handlers, and to its pushes.
 import type { PushEvent } from './values.js'
 
-export type AnyType = { types: { calls: any; queries: any; topics?: any; tasks?: any; signals?: any; presence?: any } }
+export type AnyType = {
+  types: { calls: any; queries: any; topics?: any; tasks?: any; signals?: any; presence?: any; streams?: any }
+}
 type InputOf<H> = H extends { schema: { '~standard': { types?: { input: infer Input } | undefined } } }
   ? Input
   : H extends (context: any, ...input: infer Input) => any
@@ -52,3 +54,14 @@ export type Signals<T extends AnyType> = 0 extends 1 & T['types']['signals']
         : never
     }
 export type PresenceOf<T extends AnyType> = T['types']['presence']
+
+/** The types of a stream: the argument that opens it, the page's messages, and the session's messages. */
+type StreamTypes = { argument: any; input: any; output: any }
+/** The streams of a session type, by name. */
+export type Streams<T extends AnyType> = 0 extends 1 & T['types']['streams']
+  ? Record<string, StreamTypes>
+  : { [Name in keyof T['types']['streams']]: Extract<T['types']['streams'][Name], StreamTypes> }
+/** The arguments after a stream's name: the argument of its hook `open`, which is optional if it may be undefined. */
+export type StreamArguments<S extends StreamTypes, Options> = undefined extends S['argument']
+  ? [argument?: S['argument'], options?: Options]
+  : [argument: S['argument'], options?: Options]

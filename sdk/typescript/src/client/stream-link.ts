@@ -1,0 +1,215 @@
+// The client's side of the protocol of streams. internal/worker/streams/DESIGN.md describes both sides.
+import { noBytes } from './bytes.js'
+import { BatonError, errorOf } from './errors.js'
+import type { Fields, Frame } from './frames.js'
+import type { Login } from './login.js'
+import type { Channel } from './socket.js'
+import { inputBytesMax, inputEnd, StreamInput, type StreamMessage, StreamOutput } from './stream-pieces.js'
+import { waitAtMost } from './time.js'
+
+/** The nodes wait so long for an absent client, so a client need not try longer to close a stream. */
+const absenceMs = 60_000
+/** The close code of a WebSocket whose page is left. */
+const goingAway = 1001
+
+/** The values of StreamEnd.Reason that are no failure. */
+export const done = 0,
+  cancelled = 2
+
+/** How a stream has ended. */
+export interface StreamEnd {
+  /** It is undefined if and only if the reason is `done`. */
+  error?: unknown
+  /** A StreamEnd.Reason. It is undefined if the failure is not the stream's own, as at the end of the session. */
+  reason?: number
+  /** The close code and the text that the closing side has chosen. */
+  status?: number
+  text?: string
+}
+
+/** Returns the end of a stream whose page leaves the session. */
+export const detachedEnd = (): StreamEnd => ({
+  error: new BatonError('cancelled', 'the page has left the session'),
+  reason: cancelled,
+})
+
+/** Keeps one stream going over the channels of an attachment, until the session has released it. */
+export class StreamLink {
+  id: string | undefined
+  /** Is set when nothing more will arrive. Unread messages may remain. */
+  end: StreamEnd | undefined
+  readonly input = new StreamInput((number, message) => this.#isLeaving || this.#transmit({ number, message }))
+  readonly #output = new StreamOutput()
+  readonly #readers: (() => void)[] = []
+  #getChannel: (() => Channel | undefined) | undefined
+  #messageCount = 0
+  #hasInputEnded = false
+  /** What the page says when it leaves. Once this is set, the page leaves as soon as its messages are taken. */
+  #farewell: { status?: number; text?: string } | undefined
+  #isLeaving = false
+  #resolveOpened!: () => void
+  #rejectOpened!: (error: unknown) => void
+  #resolveReleased!: () => void
+
+  readonly opened = new Promise<void>((resolve, reject) => {
+    this.#resolveOpened = resolve
+    this.#rejectOpened = reject
+  })
+  /** Resolves when the stream needs its attachment no longer. */
+  readonly released = new Promise<void>(resolve => {
+    this.#resolveReleased = resolve
+  })
+
+  constructor(
+    private readonly login: Login,
+    private readonly signal?: AbortSignal,
+  ) {
+    this.opened.catch(() => {}) // the reader gets the same error
+    signal?.addEventListener('abort', this.#onAbort)
+    globalThis.addEventListener?.('pagehide', this.#onPageHide)
+  }
+
+  /** Whether a frame of the owner is due. */
+  get isWaiting(): boolean {
+    return !this.input.isEmpty || this.#isLeaving
+  }
+
+  /** Begins the stream when the call that opens it returns its id. `getChannel` returns the channel to an owner that serves. */
+  open(id: Promise<string | undefined>, getChannel: () => Channel | undefined): void {
+    this.#getChannel = getChannel
+    id.then(
+      id => {
+        this.id = id
+        this.#resolveOpened()
+        this.follow()
+      },
+      error => this.drop(error),
+    )
+  }
+
+  /** Asks the owner for the stream's output, and repeats all that the owner may lack. */
+  follow(): void {
+    this.#transmit()
+    this.input.resend()
+  }
+
+  receive({ taken, first, pieces, end, released }: Frame<'streamOutput'>): void {
+    this.input.acknowledge(taken)
+    try {
+      if (!this.end) this.#output.add(first, pieces)
+    } catch (error) {
+      this.cancel({ error })
+    }
+    if (released) this.#release()
+    if (end) {
+      const error = end.code ? errorOf(end) : undefined
+      this.cancel({ error, reason: end.reason, status: end.status, text: error?.message ?? end.message })
+    }
+    this.#proceed()
+  }
+
+  /** Queues a message, and resolves when the message fits the window. */
+  async send(format: number, payload: Uint8Array): Promise<void> {
+    if (this.end || this.#farewell || this.#hasInputEnded) throw this.#sendError()
+    if (payload.length > inputBytesMax)
+      throw new BatonError('value_too_large', `a message has at most ${inputBytesMax} bytes: send it in parts`)
+    if (format !== inputEnd) this.#messageCount++
+    else this.#hasInputEnded = true
+    return this.input.add(format, payload)
+  }
+
+  endInput(): void {
+    this.send(inputEnd, noBytes).catch(() => {}) // the stream or its input has ended already
+  }
+
+  /** Resolves to the next message, or to undefined after the last. It throws after an abort and after a logout. */
+  async read(): Promise<StreamMessage | undefined> {
+    for (;;) {
+      this.signal?.throwIfAborted()
+      this.login.check()
+      const message = this.#output.read()
+      if (this.#output.isReportDue) this.#transmit()
+      if (message || this.end) return message
+      await new Promise<void>(resolve => this.#readers.push(resolve))
+    }
+  }
+
+  /** Throws unless the stream has ended cleanly, and all its messages were read. */
+  checkEnd(): void {
+    const { error } = this.end!
+    if (error !== undefined) throw error
+    if (this.#output.hasDiscarded) throw new BatonError('cancelled', 'the page has closed the stream')
+  }
+
+  /** Leaves the stream after the queued messages, and resolves to whether they are all known to have taken effect. */
+  async close(status?: number, text?: string): Promise<boolean> {
+    this.#farewell ??= { status, text }
+    this.#output.discard()
+    this.#proceed()
+    if (!(await waitAtMost(absenceMs, this.released)))
+      this.cancel({ error: new BatonError('deadline_exceeded', `the stream has not closed within ${absenceMs} ms`) })
+    return this.input.taken >= this.#messageCount
+  }
+
+  /** Ends the stream at once, unless it has ended, and leaves it. */
+  cancel(end: StreamEnd): void {
+    this.end ??= end
+    this.#rejectOpened(this.end.error)
+    this.input.fail(this.#sendError())
+    this.#leave()
+    this.#proceed()
+  }
+
+  /** Ends the stream without a word to the session, which is out of reach. */
+  drop(error: unknown): void {
+    this.#release()
+    this.cancel({ error })
+  }
+
+  #sendError(): unknown {
+    return this.end?.error ?? new BatonError('stream_ended', 'the stream takes no more messages: open another')
+  }
+
+  /** Does what a change has made due. */
+  #proceed(): void {
+    if (this.#farewell && this.input.isEmpty) this.#leave()
+    if (this.#output.isReportDue) this.#transmit()
+    for (const wake of this.#readers.splice(0)) wake()
+  }
+
+  #leave(): void {
+    if (this.#isLeaving) return
+    this.#isLeaving = true
+    this.#transmit()
+    void waitAtMost(absenceMs, this.released).then(() => this.#release())
+  }
+
+  #release(): void {
+    this.#getChannel = undefined
+    this.signal?.removeEventListener('abort', this.#onAbort)
+    globalThis.removeEventListener?.('pagehide', this.#onPageHide)
+    this.#resolveReleased()
+  }
+
+  /** Sends the client's state, if there is an owner to send it to. Otherwise `follow` will. */
+  #transmit(message?: Fields<'streamInput'>): void {
+    if (!this.id) return
+    this.#getChannel?.()?.send('streamInput', {
+      stream: this.id,
+      ...this.#output.report(),
+      ...message,
+      ...(this.#isLeaving && { leave: true, ...this.#farewell }),
+    })
+  }
+
+  readonly #onAbort = () => this.cancel({ error: this.signal!.reason })
+
+  // The application learns of the end in a later task, which runs only if the page returns from the back/forward cache.
+  // Otherwise it might open another stream while the page unloads.
+  readonly #onPageHide = () => {
+    this.#farewell ??= { status: goingAway }
+    this.#leave()
+    const error = new BatonError('stream_lost', 'the user has left the page: open another stream')
+    setTimeout(() => this.cancel({ error, status: goingAway }), 0)
+  }
+}

@@ -1,0 +1,146 @@
+// The messages of a stream in both directions, and their flow control. The sizes are those of internal/wire/stream.go.
+import { join } from './bytes.js'
+import { BatonError } from './errors.js'
+
+/** The formats, one of which is the first byte of each piece. `inputEnd` takes the place of a client's last message. */
+export const json = 0,
+  text = 1,
+  binary = 2,
+  inputEnd = 3
+/** This bit of a piece's first byte is set if its message continues in the next piece. */
+const continues = 0x80
+
+export const inputBytesMax = 1000 << 10
+const outputBytesMax = 32 << 20
+const inputWindow = 256 << 10
+const ackBytes = 32 << 10
+const unreadBytesMax = 1 << 20
+
+/** Returns the size with which a piece counts in flow control. */
+const costOf = (piece: Uint8Array) => piece.length + 128
+
+/** Keeps the page's messages until the session has taken them. */
+export class StreamInput {
+  /** The number of messages that have taken effect, and the size of their payloads. */
+  taken = 0
+  takenBytes = 0
+  /** The messages after the taken ones that fit the window. */
+  readonly #window: Uint8Array[] = []
+  #windowCost = 0
+  readonly #waiting: { piece: Uint8Array; resolve(): void; reject(error: unknown): void }[] = []
+
+  constructor(private readonly transmit: (number: number, piece: Uint8Array) => void) {}
+
+  get isEmpty(): boolean {
+    return this.#window.length === 0
+  }
+
+  /** Adds a copy of a message, and resolves when the message fits the window. */
+  add(format: number, payload: Uint8Array): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({ piece: join([[format], payload]), resolve, reject })
+      this.#fillWindow()
+    })
+  }
+
+  /** Drops the messages up to the number `taken`. */
+  acknowledge(taken: number): void {
+    for (const piece of this.#window.splice(0, taken - this.taken)) {
+      this.taken++
+      this.takenBytes += piece.length - 1
+      this.#windowCost -= costOf(piece)
+    }
+    this.#fillWindow()
+  }
+
+  resend(): void {
+    this.#window.forEach((piece, i) => this.transmit(this.taken + i + 1, piece))
+  }
+
+  /** Fails the messages that wait for the window. */
+  fail(error: unknown): void {
+    for (const { reject } of this.#waiting.splice(0)) reject(error)
+  }
+
+  #fillWindow(): void {
+    for (let next; this.#windowCost < inputWindow && (next = this.#waiting.shift());) {
+      this.#windowCost += costOf(next.piece)
+      this.#window.push(next.piece)
+      this.transmit(this.taken + this.#window.length, next.piece)
+      next.resolve()
+    }
+  }
+}
+
+export interface StreamMessage {
+  format: number
+  payload: Uint8Array<ArrayBuffer>
+}
+
+/** Joins the session's pieces to messages, and keeps those until the application reads them. */
+export class StreamOutput {
+  /** A message was discarded, so the application has not seen the whole stream. */
+  hasDiscarded = false
+  #isDiscarding = false
+  #received = 0
+  #unacknowledgedCost = 0
+  #parts: Uint8Array[] = []
+  #partsBytes = 0
+  #unread: StreamMessage[] = []
+  #unreadCost = 0
+  #reportedPause = false
+
+  /** Whether the owner needs a `report`. */
+  get isReportDue(): boolean {
+    return this.#unacknowledgedCost >= ackBytes || this.#isPaused !== this.#reportedPause
+  }
+
+  get #isPaused(): boolean {
+    return this.#unreadCost >= (this.#reportedPause ? unreadBytesMax / 2 : unreadBytesMax)
+  }
+
+  /** Returns the fields that the caller must send to the owner. */
+  report(): { received: number; paused: boolean } {
+    this.#unacknowledgedCost = 0
+    this.#reportedPause = this.#isPaused
+    return { received: this.#received, paused: this.#reportedPause }
+  }
+
+  /** Adds the pieces from the number `first` on, except for repeats. It throws a BatonError if the stream cannot go on. */
+  add(first: number, pieces: Uint8Array[]): void {
+    for (const [i, piece] of pieces.entries()) {
+      if (first + i > this.#received + 1) throw new BatonError('stream_lost', 'the session has lost a message')
+      // A repeat counts too, because it fills the owner's window.
+      this.#unacknowledgedCost += costOf(piece)
+      if (first + i > this.#received) this.#addNext(piece)
+    }
+  }
+
+  /** Removes the oldest unread message, and returns it. */
+  read(): StreamMessage | undefined {
+    const message = this.#unread.shift()
+    if (message) this.#unreadCost -= costOf(message.payload)
+    return message
+  }
+
+  /** Drops the unread messages, and all that follow. */
+  discard(): void {
+    this.#isDiscarding = true
+    while (this.read()) this.hasDiscarded = true
+  }
+
+  #addNext(piece: Uint8Array): void {
+    const format = piece[0]!
+    this.#received++
+    this.#parts.push(piece.subarray(1))
+    this.#partsBytes += piece.length - 1
+    if (this.#partsBytes > outputBytesMax)
+      throw new BatonError('value_too_large', `a message has at most ${outputBytesMax} bytes`)
+    if (format & continues) return
+    const payload = join(this.#parts.splice(0))
+    this.#partsBytes = 0
+    this.#unread.push({ format, payload })
+    this.#unreadCost += costOf(payload)
+    if (this.#isDiscarding) this.discard()
+  }
+}

@@ -1,0 +1,77 @@
+import { toBytes, toText } from './bytes.js'
+import type { StreamLink } from './stream-link.js'
+import { binary, json, text } from './stream-pieces.js'
+import { copyBytes, decodeReply, encodeJSON, isBinary } from './values.js'
+
+/**
+ * A stream between this tab and a session's handlers. Each message takes effect once and in order, also through moves,
+ * deploys and crashes. `In` is what the page sends, and `Out` what it gets.
+ */
+export class Stream<In = any, Out = any> implements AsyncIterable<Out> {
+  readonly #link: StreamLink
+
+  /** Use `session.stream`. */
+  constructor(link: StreamLink) {
+    this.#link = link
+  }
+
+  // Vue wraps untagged objects in proxies, which have no private fields.
+  get [Symbol.toStringTag](): string {
+    return 'Stream'
+  }
+
+  /** The id under which handlers know the stream. It is undefined until the stream has opened. */
+  get id(): string | undefined {
+    return this.#link.id
+  }
+
+  /** Resolves when the hook `open` has taken effect, and fails if the stream does not open. You need not wait for it. */
+  get opened(): Promise<void> {
+    return this.#link.opened
+  }
+
+  /**
+   * Sends a string as text, an ArrayBuffer or a view of one as bytes, and anything else as JSON. It resolves when the
+   * message is queued, and waits only while 256 KiB of earlier messages have yet to take effect.
+   *
+   * It fails with a TypeError if the value would not arrive unchanged, and with `value_too_large` above 1,000 KiB; the
+   * stream then goes on. After `end`, `close` or the stream's end, it fails with the stream's error or `stream_ended`.
+   */
+  async send(message: In): Promise<void> {
+    if (isBinary(message)) return this.#link.send(binary, copyBytes(message))
+    if (message === undefined) throw new TypeError('a message cannot be undefined: send null')
+    if (typeof message !== 'string') return this.#link.send(json, encodeJSON(message))
+    if (/\p{Surrogate}/u.test(message)) throw new TypeError('the text has a lone surrogate: send it as bytes')
+    return this.#link.send(text, toBytes(message))
+  }
+
+  /** Says that the page sends nothing more. The hook `end` runs after the earlier messages, and the page can read on. */
+  end(): void {
+    this.#link.endInput()
+  }
+
+  /**
+   * Drops the unread messages, waits until the messages already sent have taken effect, and closes the stream. It never
+   * fails, and takes at most 60 seconds. It resolves to false if a message is not known to have taken effect.
+   */
+  close(): Promise<boolean> {
+    return this.#link.close()
+  }
+
+  /**
+   * Yields the session's messages: a string for text, a Uint8Array for bytes, and the value for JSON. Leaving the loop
+   * closes the stream. The loop ends without an error only if a handler has closed the stream, after all its messages.
+   * Otherwise it throws a BatonError, or the reason of the stream's signal.
+   */
+  async *[Symbol.asyncIterator](): AsyncGenerator<Out, void> {
+    try {
+      for (let message; (message = await this.#link.read());) {
+        const { format, payload } = message
+        yield format === binary ? payload : format === text ? toText(payload) : decodeReply(payload)
+      }
+      this.#link.checkEnd()
+    } finally {
+      void this.close()
+    }
+  }
+}
