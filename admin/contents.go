@@ -3,7 +3,7 @@ package admin
 // SessionKeysMax bounds the keys that SessionContents lists. ReadSession lists all keys.
 const SessionKeysMax = 200
 
-// SessionContents lists the keys, collections, alarms and tasks of a session, each sorted by name. It has names
+// SessionContents lists the keys, collections, alarms, tasks and streams of a session, each sorted by name. It has names
 // and sizes but no values, so reading it is not recorded as an operator's act. The keys and alarms
 // of an app have the prefix "baton.app/", and its collections "app:".
 type SessionContents struct {
@@ -12,6 +12,7 @@ type SessionContents struct {
 	Collections []CollectionInfo `json:"collections"`
 	Alarms      []AlarmInfo      `json:"alarms"`
 	Tasks       []TaskInfo       `json:"tasks"`
+	Streams     []StreamInfo     `json:"streams"`
 	Failures    []FailureInfo    `json:"failures"`
 }
 
@@ -37,6 +38,20 @@ const (
 	TaskEnded   = "ended" // its result handler has not committed yet
 	TaskKept    = "kept"  // its result handler has failed; see FailureInfo
 )
+
+// StreamInfo describes a stream of a session.
+type StreamInfo struct {
+	Name   string `json:"name"`
+	ID     string `json:"id"`
+	Member string `json:"member"`
+	// State is "open", or the reason for which the stream has closed: done, failed, cancelled, lost or too_slow. A
+	// closed stream is listed until its close hook has run, and its client has all messages or is gone.
+	State        string `json:"state"`
+	Taken        uint64 `json:"taken"`         // messages of the client that have taken effect
+	Sent         uint64 `json:"sent"`          // messages for the client
+	BacklogBytes int    `json:"backlog_bytes"` // of the messages that the session holds for the client
+	Failures     uint32 `json:"failures"`      // consecutive failed runs of its close hook
+}
 
 // TaskInfo describes a task of a session.
 type TaskInfo struct {

@@ -284,6 +284,10 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 		}
 		fmt.Fprintf(w, ", attempts %d\n", t.Attempts)
 	}
+	for _, s := range c.Streams {
+		fmt.Fprintf(w, "stream %q %s of %q, %s, ", s.Name, s.ID, s.Member, s.State)
+		fmt.Fprintf(w, "taken %d, sent %d, backlog %d bytes\n", s.Taken, s.Sent, s.BacklogBytes)
+	}
 	for _, f := range c.Failures {
 		fmt.Fprintf(w, "kept %s, since %s: %s %q", formatFailure(f), f.At.Format(time.RFC3339), f.Code, f.Message)
 		if f.Later > 0 {

@@ -12,7 +12,7 @@ type Request struct {
 	// Kind is the source of the request, which also determines the type of its
 	// handler.
 	Kind RequestKind
-	// Method is the name of the method, alarm or task, or of the hook, such as "OnJoin".
+	// Method is the name of the method, stream, alarm or task, or of the hook, such as "OnJoin".
 	Method string
 	// Payload is the handler's argument. Middleware may replace it.
 	Payload []byte
@@ -24,6 +24,7 @@ type Request struct {
 
 	view   *View
 	task   *TaskCtx
+	stream *handler.StreamEvent
 	method *method // nil unless a method runs
 	member Member
 	from   uint32 // the state version before an upgrade
@@ -61,12 +62,14 @@ const (
 	KindLeave         RequestKind = "leave"
 	KindExpiry        RequestKind = "expiry"
 	KindUpgrade       RequestKind = "upgrade"
+	KindStream        RequestKind = "stream" // any hook of a stream
 )
 
 var requestKinds = [...]RequestKind{
 	handler.FromClient: KindCall, handler.FromNode: KindNodeCall, handler.FromMessage: KindMessage, handler.FromAlarm: KindAlarm,
 	handler.FromAlarmFailure: KindAlarmFailure, handler.FromUndeliverable: KindUndeliverable, handler.FromTaskResult: KindTaskResult,
 	handler.FromJoin: KindJoin, handler.FromLeave: KindLeave, handler.FromExpiry: KindExpiry, handler.FromUpgrade: KindUpgrade,
+	handler.FromStream: KindStream,
 }
 
 // Invoker runs a request and returns its reply. Only calls, queries and attempts of tasks have a reply.
@@ -114,6 +117,8 @@ func (m *Mux) dispatch(r Request) ([]byte, error) {
 	switch {
 	case r.method == nil:
 		return nil, errors.New("middleware must pass on the request that it got")
+	case r.stream != nil:
+		return nil, r.method.stream(r.Tx, r.stream, r.Payload)
 	case r.view != nil:
 		return r.method.read(r.view, r.Payload)
 	case r.method.read != nil:
@@ -151,6 +156,9 @@ func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 		method: a.methods[c.Method], member: Member(c.Member), peer: c.Peer, err: c.Err, from: c.StateVersion,
 	}
 	switch r.Kind {
+	case KindStream:
+		r.stream = c.Stream
+		return nil, a.invokeStreamHook(r)
 	case KindMessage:
 		r.Tx.sender = c.Peer
 	case KindTaskResult:

@@ -33,8 +33,9 @@ type Mux struct {
 // method is a registered method. One of its handlers is set.
 type method struct {
 	handler.Method
-	write Handler
-	read  ReadHandler
+	write  Handler
+	read   ReadHandler
+	stream func(tx *Tx, e *handler.StreamEvent, payload []byte) error
 }
 
 // Handler runs one call. Its writes through tx commit together with the reply,

@@ -138,6 +138,8 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 		}
 	case *wire.ServerFrame_Signals:
 		m.handleSignals(r, k.Signals)
+	case *wire.ServerFrame_StreamOutput:
+		m.handleStreamOutput(now, r, k.StreamOutput)
 	case *wire.ServerFrame_Pivot:
 		m.handlePivot(now, r, k.Pivot)
 	case *wire.ServerFrame_Warm:
@@ -237,6 +239,7 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 	m.admitCalls(now)
 	m.pushes.repeatAck(now)
 	m.resumeSignals(now)
+	m.resumeStreams(now)
 	m.sendLeave()
 }
 

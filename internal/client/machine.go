@@ -50,6 +50,7 @@ type sessionMachine struct {
 	calls   requestTable
 	pushes  pushTracker
 	signals signalSender
+	streams []*streamState // until the owner has released them
 	boot    bootClock
 
 	nextRoute int
@@ -258,6 +259,7 @@ func (m *sessionMachine) end(why error) {
 		m.out.release(p, Reply{}, interruptedErr(p, why))
 	}
 	m.calls = requestTable{}
+	m.endStreams(why)
 	for _, r := range m.routes() {
 		m.out.drop(r)
 	}
@@ -283,6 +285,9 @@ func (m *sessionMachine) leave(how leaving) {
 		return
 	}
 	m.leaving = max(m.leaving, how)
+	if m.leaving == detaching {
+		m.leaveStreams(errDetached)
+	}
 	if m.leaving == detaching && m.serving == nil {
 		m.end(errDetached) // no stream is attached: the cluster notices by itself
 		return

@@ -207,14 +207,15 @@ func (r *runner) pushDone() <-chan struct{} {
 	return r.pushed
 }
 
-// depart ends the session because its client closes. If pushes have arrived,
-// their acknowledgement is the last frame that the owner reads: it then ends
-// the stream, and the channel returned is closed.
+// depart ends the session because its client closes. If pushes have arrived or streams are open, the acknowledgement
+// and the ends of those streams are the last frames that the owner reads. It then ends the QUIC stream, and the returned
+// channel is closed.
 func (r *runner) depart() (done <-chan struct{}) {
 	r.do(func(time.Duration) {
 		c := r.machine
-		if out := c.requestRoute(); out != nil && c.pushes.delivered > 0 && !c.cfg.listen {
+		if out := c.requestRoute(); out != nil && (c.pushes.delivered > 0 || len(c.streams) > 0) && !c.cfg.listen {
 			if cs := r.streams[out.id]; cs != nil && cs.out != nil {
+				c.leaveStreams(errClientClosed)
 				c.sendPushAck()
 				cs.done = make(chan struct{})
 				done = cs.done

@@ -100,7 +100,7 @@ func (m *sessionMachine) probeOwner(now, since, wait time.Duration) (end time.Du
 // far as the client can know. Until then a push is no sign of life, because a node
 // behind a closed port goes on sending.
 func (m *sessionMachine) ownerHasRequests() bool {
-	sentAt, waits := m.calls.oldestSentAt(m.serving.id)
+	sentAt, waits := m.oldestSentAt()
 	return !waits || !m.canProbe() || m.probedAt > sentAt && m.cfg.gotPackets(m.serving.id)
 }
 
@@ -122,9 +122,19 @@ func (m *sessionMachine) ownerTimeout() time.Duration {
 func (m *sessionMachine) silentSince() (since time.Duration, ok bool) {
 	since, ok = m.frozenAt, true
 	if !m.state.frozen() {
-		since, ok = m.calls.oldestSentAt(m.serving.id)
+		since, ok = m.oldestSentAt()
 	}
 	return max(since, m.lastActivity), ok
+}
+
+// oldestSentAt returns when the oldest request or message of a stream was sent that the serving route has not answered.
+// ok is false if there is none.
+func (m *sessionMachine) oldestSentAt() (at time.Duration, ok bool) {
+	at, ok = m.calls.oldestSentAt(m.serving.id)
+	if message, waits := m.oldestMessageSentAt(); waits && (!ok || message < at) {
+		return message, true
+	}
+	return at, ok
 }
 
 // ownerTimedOut reports whether the serving route has been silent for

@@ -119,6 +119,7 @@ func (m *sessionMachine) resumeAfterAbort(now time.Duration) {
 	m.flush(now)
 	m.pushes.repeatAck(now)
 	m.flushSignals(now)
+	m.resumeStreams(now)
 	m.sendLeave()
 }
 

@@ -15,11 +15,14 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 		KeyCount: len(state),
 		Alarms:   []admin.AlarmInfo{},
 		Tasks:    []admin.TaskInfo{},
+		Streams:  []admin.StreamInfo{},
 		Failures: []admin.FailureInfo{},
 	}
 	c.Collections = []admin.CollectionInfo{}
 	for _, l := range row.GetCollections() {
-		c.Collections = append(c.Collections, collectionInfo(l))
+		if !wire.IsStreamList(l.GetName()) {
+			c.Collections = append(c.Collections, collectionInfo(l))
+		}
 	}
 	for _, k := range worker.ListKept(row) {
 		c.Failures = append(c.Failures, failureInfo(k))
@@ -28,6 +31,10 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 		c.Keys = append(c.Keys, admin.KeySize{Key: key.GetKey(), Bytes: len(key.GetValue())})
 	}
 	for _, a := range row.GetTimers() {
+		if a.GetId().IsStream() {
+			c.Streams = append(c.Streams, streamInfo(a, row.GetCollections()))
+			continue
+		}
 		progress, id, isTask := a.GetState(), a.GetId(), a.GetId().IsTask()
 		dueIn, bytes := int64(a.GetDueUs())-int64(nowUS), len(a.GetPayload())
 		if !isTask && a.KeepsFailure() && progress.GetEveryUs() == 0 {
@@ -64,4 +71,23 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 		c.Tasks = append(c.Tasks, info)
 	}
 	return c
+}
+
+// streamInfo describes the stream in a timer of a session that has the given collections.
+func streamInfo(t *wire.Timer, collections []*wire.Collection) admin.StreamInfo {
+	s := worker.DescribeStream(t, collections)
+	info := admin.StreamInfo{
+		Name:         s.Name,
+		ID:           s.ID,
+		Member:       s.Client.MemberID(),
+		State:        "open",
+		Taken:        t.GetState().GetStream().GetTaken(),
+		Sent:         s.Sent,
+		BacklogBytes: s.Backlog,
+		Failures:     t.GetState().GetFailures(),
+	}
+	if s.End != nil {
+		info.State = s.End.GetReason().Label()
+	}
+	return info
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -41,7 +42,13 @@ func laneOfTimer(t *wire.Timer) timerLane {
 // waiting for a retry.
 type timerSource struct{}
 
-func (timerSource) hasWork(s *session) bool { return len(s.act.timers) > 0 }
+func (timerSource) hasWork(s *session) bool { return slices.ContainsFunc(s.act.timers, hasHandler) }
+
+// hasHandler reports whether a handler runs when a timer is due. A stream's timer has one only between the end of the
+// stream and its close hook.
+func hasHandler(t *wire.Timer) bool {
+	return !t.GetId().IsStream() || t.GetState().GetStream().AwaitsHook()
+}
 
 func (src timerSource) offer(b *batch) {
 	if !src.hasWork(b.s) {
@@ -58,7 +65,7 @@ func (src timerSource) offer(b *batch) {
 	b.add(&request{
 		work: &alarmRun{alarm: t, state: state}, lane: laneOfTimer(t), policy: &timerPolicy, dueUS: t.GetDueUs(),
 		origin: handler.FromAlarm, method: t.GetId().GetName(), seq: state.GetCause(),
-		again: t.GetDueUs() < b.act.since, old: b.act.guard.precedesTime(t.GetDueUs(), b.act.since),
+		again: t.GetDueUs() < b.act.since, old: !t.GetId().IsStream() && b.act.guard.precedesTime(t.GetDueUs(), b.act.since),
 	})
 }
 
@@ -68,7 +75,7 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 	at := s.w.cfg.LogTime()
 	for _, t := range s.act.timers {
 		switch in := time.Duration(int64(t.GetDueUs()-at)) * time.Microsecond; {
-		case !s.w.canRunAlarm(t):
+		case !hasHandler(t), !s.w.canRunAlarm(t):
 		case in > 0 && !s.w.hasLostRunner(t):
 			next = min(in, cmp.Or(next, in))
 		case (due == nil || t.GetDueUs() < due.GetDueUs()) && s.isReady(laneOfTimer(t)):
@@ -84,6 +91,8 @@ func (w *Worker) canRunAlarm(a *wire.Timer) bool {
 	switch id := a.GetId(); {
 	case id.BelongsToApp():
 		return w.app.Hooks().Apps
+	case id.IsStream():
+		return w.app.Method(id.GetName()).Kind == handler.MethodStream
 	case id.IsTask():
 		return w.cfg.Tasks != nil && w.cfg.Tasks.Policy("", id.GetName()) != nil
 	}

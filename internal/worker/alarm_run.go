@@ -53,7 +53,11 @@ func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 		r.outcome = handler.ErrorReply(handler.ErrNoFailureHook)
 	}
 	b.over.RemoveTimer(run.alarm) // a result handler may start its task again
-	w, err := b.invokeHandler(r, client, b.act.opener)
+	identity := b.act.opener
+	if id.IsStream() {
+		identity = r.tab.Identity
+	}
+	w, err := b.invokeHandler(r, client, identity)
 	if err != nil {
 		return nil, err
 	}
@@ -64,13 +68,16 @@ func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 	return w, nil
 }
 
-// aimAtAlarm fills in a request so that it runs the handler of a timer: the alarm's handler, or for a task the handler
-// of its result. If a failure is given, the request runs the failure hook instead. The result is the Client of the
+// aimAtAlarm fills in a request so that it runs the handler of a timer: the alarm's handler, a stream's close hook, or for
+// a task the handler of its result. If a failure is given, the request runs the failure hook instead. The result is the Client of the
 // handler's Fence, which is part of its idempotency key.
 func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wire.Reply) (client string) {
 	id, result := a.GetId(), state.GetResult()
 	r.origin, r.method, r.payload, r.traceparent, r.event = handler.FromAlarm, id.GetName(), a.GetPayload(), state.GetTraceparent(), &event{
 		timer: id,
+	}
+	if id.IsStream() {
+		r.aimAtCloseHook(a)
 	}
 	switch {
 	case failure != nil:
@@ -115,6 +122,8 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 			return setAlarmAgain(id, state, keptUS)
 		}
 	case r.origin == handler.FromAlarmFailure:
+	case reply.GetCode() == wire.Code_OK && id.IsStream():
+		run.committed = func(*wire.Result) { w.counters.add(closeOutcomes[state.GetStream().GetEnd().GetReason()]) }
 	case reply.GetCode() == wire.Code_OK:
 		run.committed = func(*wire.Result) { w.counters.add(AlarmOK) }
 	case state.GetFailures()+1 < AlarmAttempts && !r.permanent:
@@ -127,6 +136,9 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 		log(AlarmFailed, "an alarm failed and will not be retried")
 		state.Failure = &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
 		return setAlarmAgain(id, state, 0)
+	}
+	if id.IsStream() {
+		return handler.AfterCloseHook(run.alarm)
 	}
 	if every == 0 {
 		return nil

@@ -441,6 +441,7 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.leaveRoom(att, att.reconnectGrace())
+	s.leaveStreams(att)
 	// Cancel the client's running queries: their responses cannot be delivered.
 	for _, r := range att.queries {
 		r.caller.abandon(errGaveUp)
@@ -473,6 +474,7 @@ func (s *session) expelClient(att *attachment, why *wire.Error) {
 func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
 	s.leaveRoom(att, att.reconnectGrace())
+	s.leaveStreams(att)
 }
 
 // detachOp returns the operation with which the actor ends an attachment. From its start no new request of the client

@@ -59,6 +59,7 @@ func (q *queue) offer(b *batch, prev uint64) {
 			}
 			return
 		}
+		b.s.prepareStreamOpen(r)
 		r.work, r.lane, r.policy = q, q, &clientPolicy
 		r.att, r.pushAck = q.att, max(r.pushAck, q.received)
 		if !b.add(r) {

@@ -6,6 +6,7 @@ import "iter"
 // s.mu is held.
 func (s *session) addClient(att *attachment) {
 	s.removeClient(att.name)
+	att.isDisconnected = false
 	q := &queue{att: att, waiting: make(map[uint64]*request), bySeq: make(map[uint64]*request)}
 	s.queues[att.name] = q
 	s.w.access.addClient(s, att)
@@ -23,6 +24,7 @@ func (s *session) removeClient(client string) {
 		s.order.Remove(q.place)
 		s.w.access.removeClient(q.att)
 		s.leaveRoom(q.att, ReconnectGrace)
+		s.leaveStreams(q.att)
 	}
 }
 

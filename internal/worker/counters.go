@@ -23,6 +23,12 @@ const (
 	KeyReused      // a call was refused because its key was used with other input
 	KeyShareFull   // a call was refused because its caller has too many recorded keys
 	ClientSentAway // a client was sent to another node, because the log does not answer
+	// The close hook of a stream has run, by the reason for which the stream has closed.
+	StreamDone
+	StreamFailed
+	StreamCancelled
+	StreamLost
+	StreamTooSlow
 	outcomeCount
 )
 

@@ -54,11 +54,13 @@ func (w *Worker) runsInApp(r *request) bool {
 func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte, err error) {
 	defer w.app.RecoverPanic(r.method, &err)
 	switch {
+	case r.origin == handler.FromStream:
+		return w.runStreamHook(tx, r, payload)
 	case r.origin >= handler.FromAlarm, r.origin == handler.FromNode && r.method == wire.RoomCallMethod:
 	case r.origin == handler.FromNode && r.method == wire.PushMethod:
 		return nil, tx.Push(payload)
 	case r.origin == handler.FromNode && r.method == wire.TaskReportMethod:
-		return nil, r.applyTaskReport(tx, payload)
+		return r.applyTaskReport(tx, payload)
 	case r.origin == handler.FromNode && r.method == wire.ResolveMethod:
 		return w.resolveFailure(tx, payload)
 	case r.origin == handler.FromNode && r.method == wire.AckMethod:
@@ -75,6 +77,9 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 	if e := r.event; e != nil {
 		call.Timer, call.Peer, call.Member, call.Err, call.StateVersion = e.timer, e.peer, e.member, e.err, e.stateVersion
 		call.InApp = e.inApp
+		if e.stream.closed != nil {
+			call.Stream = &handler.StreamEvent{Hook: handler.StreamClose, Stream: *e.stream.closed}
+		}
 		if e.timer.IsTask() && r.origin == handler.FromAlarmFailure {
 			call.Task = &handler.EndedTask{
 				TaskID: handler.TaskID{

@@ -163,7 +163,7 @@ func (b *batch) addWrite(r *request, w *wire.Write) {
 		w.Reply = nil
 	}
 	w.Digest = wire.Digest(w)
-	written := handler.EffectBytes(w)
+	written := handler.EffectBytes(w) + w.SharedBytes()
 	b.s.w.chargeWrites(r, written)
 	b.bytes += written + len(w.GetReply().GetPayload())
 	c := &struct { // one allocation

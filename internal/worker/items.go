@@ -85,6 +85,19 @@ func (r *recentItems) dropUpTo(index uint64) {
 	}
 }
 
+// get returns the value of an item that a recent change has set, and whether there is one.
+func (r *recentItems) get(collection, key string) ([]byte, bool) {
+	recent := r.byName[collection]
+	if recent == nil {
+		return nil, false
+	}
+	change, ok := recent.latest.Get(key)
+	if !ok || change.GetDelete() {
+		return nil, false
+	}
+	return change.GetValue(), true
+}
+
 // isFull reports whether the remembered changes have reached recentItemsBytesMax. No handler may then write until the
 // local replica has applied some of them.
 func (r *recentItems) isFull() bool {

@@ -27,6 +27,8 @@ func (r *request) ownMeterName() (meter.Kind, string) {
 		return meter.NodeCall, r.method
 	case handler.FromMessage:
 		return meter.Message, r.method
+	case handler.FromStream:
+		return meter.Stream, r.method
 	case handler.FromAlarm:
 		return meter.Alarm, r.method
 	case handler.FromTaskResult:
@@ -46,7 +48,7 @@ func isKnownMethod(r *request) bool {
 	case wire.PushMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
 		return true
 	}
-	return r.origin >= handler.FromAlarm || r.hasHandler()
+	return r.origin >= handler.FromAlarm && r.origin != handler.FromStream || r.hasHandler()
 }
 
 // hasHandler reports whether the request's method is known to exist, in the node's application or in an app.

@@ -76,6 +76,8 @@ func (s *session) dispatchFrame(q *queue, f *wire.ClientFrame) *read {
 			r.caller.abandon(errGaveUp)
 		}
 		s.handleAck(q, f.PushAck)
+	case *wire.ClientFrame_StreamInput:
+		s.handleStreamInput(q.att, f.StreamInput)
 	case *wire.ClientFrame_Close:
 		if q.att.listens {
 			q.att.link.Bye(wire.Code_NOT_READ_ONLY, "a listener cannot close the session")

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/room"
+	"github.com/baton-cluster/baton/internal/worker/streams"
 )
 
 // session is the actor of one session on this worker. It holds the session's queued work and its activation.
@@ -102,7 +103,8 @@ type session struct {
 	calls       []*callList // queued calls from other nodes and from this one, oldest first
 	inbox       inbox
 	guard       *crashGuard // nil unless the last two owners have crashed; see guardFor
-	room        *room.Room  // carries signals and presence; nil until a client needs it
+	streams     streams.Table
+	room        *room.Room // carries signals and presence; nil until a client needs it
 	// activeUntil is the time on the worker's clock until which the session stays active even without clients.
 	activeUntil time.Duration
 }
@@ -179,8 +181,9 @@ type attachment struct {
 	spread    time.Duration
 	// awaitsAck is set while a listener gets no pushes from the history, because the worker has asked it for the last
 	// push that it has, and has no answer yet.
-	awaitsAck  bool
-	hadRequest bool // a request has arrived on this stream
+	awaitsAck      bool
+	isDisconnected bool // the stream has ended, or has got its last frame
+	hadRequest     bool // a request has arrived on this stream
 	// awaited is set if the stream has ended because the log did not answer. The client stays attached, and is expected
 	// to return; see return.go.
 	awaited bool
@@ -247,6 +250,8 @@ type request struct {
 	abandoned bool
 	// confirmed is set if the client wants the leader to confirm this query, even while the worker has a lease.
 	confirmed bool
+	// hasMadeSpace is set once a stream was closed because the log had no space for this request.
+	hasMadeSpace bool
 	// internal is set if the caller may call internal methods.
 	internal bool
 	tab      wire.Tab // the user and browser tab that sent the request, if a client or a page did
@@ -280,6 +285,7 @@ type event struct {
 	peer         string // the other session of a message, or the key of a task
 	member       handler.Member
 	inApp        bool // the hook runs in an app, and not on the node
+	stream       streamEvent
 	err          error
 	result       *wire.Reply // the task's result, for the hook that runs after its result handler has failed
 }
@@ -635,6 +641,7 @@ func (s *session) deactivate(code wire.Code, message string) {
 	s.wakeup.stop()
 	s.retries, s.upgrade = nil, upgrade{}
 	s.inbox.pending = false
+	s.streams = streams.Table{}
 	s.refuseNodeCalls()
 	if s.running != nil {
 		s.running.recordCutOff(code)

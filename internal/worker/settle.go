@@ -54,6 +54,7 @@ func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 	}
 	if s.act == b.act && !s.stale {
 		s.sendAllPushes()
+		s.sendStreamOutput() // after sendAllPushes, which disconnects expelled clients
 		s.watchRecentItems()
 		for q := range b.queues {
 			s.requestAckOfLargeReplies(q)
@@ -143,6 +144,7 @@ func (b *batch) handleRefusal(r *request, res *wire.Result) {
 		s.pauseFor(r.lane, time.Duration(r.dueUS-res.GetTimeUs())*time.Microsecond)
 	case code == wire.Code_RETRY, code == wire.Code_SEQ_MISMATCH, code == wire.Code_REPLY_CACHE_FULL:
 		b.handleTemporaryFailure(r, refusal)
+	case s.makesSpaceFor(r, code): // it runs again after the other sources of work have had their turn
 	case s.waitsForSpace(r, code):
 		s.backOff(r, workRetryMax)
 	case r.policy.recordsRefusal && r.refusal == nil:
@@ -179,7 +181,7 @@ func refusalMessage(code wire.Code) string {
 	case wire.Code_TASK_SUPERSEDED:
 		return "the task was cancelled, or a later attempt has begun"
 	case wire.Code_TOO_MANY:
-		return fmt.Sprintf("a session has at most %d alarms and tasks", wire.AlarmsMax)
+		return fmt.Sprintf("a session has at most %d alarms, tasks and streams", wire.AlarmsMax)
 	case wire.Code_QUOTA_EXCEEDED:
 		return "the user, its address or the API token has as many sessions or bytes as its quota allows: close sessions or delete keys first"
 	case wire.Code_SESSION_CLOSED:

@@ -93,7 +93,7 @@ func (w *Worker) sendClientsAway(isDue func(*session, *queue) bool) (sent, kept 
 
 // owesResponse reports whether a client waits for a response. s.mu is held.
 func (s *session) owesResponse(q *queue) bool {
-	return len(q.bySeq) > 0 || q.att.pendingQueries > 0 || q.leaving ||
+	return len(q.bySeq) > 0 || q.att.pendingQueries > 0 || q.leaving || s.streams.HasMessagesOf(q.att) ||
 		slices.ContainsFunc(s.held, func(h held) bool { return h.att == q.att })
 }
 

@@ -124,14 +124,17 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 }
 
 // applyTaskReport applies a running task's report of output, a checkpoint or its result to the session. It is the
-// handler of the built-in method wire.TaskReportMethod.
-func (r *request) applyTaskReport(tx *handler.Tx, payload []byte) error {
+// handler of the built-in method wire.TaskReportMethod, and returns an encoded wire.TaskReceipt.
+func (r *request) applyTaskReport(tx *handler.Tx, payload []byte) ([]byte, error) {
 	report := &wire.TaskReport{}
 	if err := proto.Unmarshal(payload, report); err != nil || report.GetAttempt() == nil {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "invalid task report")
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid task report")
 	}
 	r.report = report.GetAttempt()
-	return tx.ApplyTaskReport(report)
+	if err := tx.ApplyTaskReport(report); err != nil || len(report.GetStreamSends()) == 0 {
+		return nil, err
+	}
+	return proto.Marshal(tx.ApplyStreamSends(report.GetStreamSends()))
 }
 
 // keepDiscard returns the change that appends a Write's only push to the named list, which stores a task's output. That

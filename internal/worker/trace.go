@@ -25,6 +25,7 @@ var spanKinds = [...]string{
 	handler.FromLeave:         "leave",
 	handler.FromExpiry:        "expiry",
 	handler.FromUpgrade:       "upgrade",
+	handler.FromStream:        "stream",
 }
 
 // requestSpan is the trace span of one run of a request. The span of a call has the child spans "handler" and "commit".

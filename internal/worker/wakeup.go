@@ -194,7 +194,7 @@ func (s *session) deactivateIfIdle() {
 		s.removeClient(name)
 	}
 	working := len(s.calls) > 0 || len(s.act.members) > 0 || s.act.closing || s.inbox.pending || s.isHosted() ||
-		s.w.cfg.Clock.Now() < s.activeUntil
+		!s.streams.IsEmpty() || s.w.cfg.Clock.Now() < s.activeUntil
 	if listeners := len(s.queues); listeners == 0 && !working && !s.hasAlarmDueSoon() && !s.w.isAfterDelay() {
 		s.deactivate(wire.Code_NOT_ATTACHED, why)
 		return

@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Every handler that can write runs for a request from a source of work: clients, nodes, timers, the inbox, joins and
-// leaves, or the upgrade. A source only offers requests and receives their final outcomes. It keeps a request until
+// Every handler that can write runs for a request from a source of work: clients, nodes, timers, the inbox, streams,
+// joins and leaves, or the upgrade. A source only offers requests and receives their final outcomes. It keeps a request until
 // then, and offers the request again whenever it is asked. The actor does the rest, in the same way for all sources
 // (see batch.settle). A handler is "out of reach" if it runs in an app, and no app can take it at present.
 //
@@ -32,7 +32,7 @@ type workSource interface {
 
 // takingTurns returns the sources of work that the actor asks in round-robin order.
 func takingTurns() []workSource {
-	return []workSource{clientSource{}, timerSource{}, messageSource{}, nodeSource{}}
+	return []workSource{clientSource{}, timerSource{}, messageSource{}, nodeSource{}, streamSource{}}
 }
 
 // work is what differs between kinds of requests: how a request's Write is built, and who gets its outcome. Each source

@@ -20,10 +20,11 @@ const (
 	Task
 	TaskResult
 	Hook
+	Stream
 	kindCount
 )
 
-var kindNames = [kindCount]string{"call", "query", "node_call", "message", "alarm", "task", "task_result", "hook"}
+var kindNames = [kindCount]string{"call", "query", "node_call", "message", "alarm", "task", "task_result", "hook", "stream"}
 
 // String returns the kind's name in metrics and in the admin API.
 func (k Kind) String() string { return kindNames[k] }

@@ -38,6 +38,11 @@ var (
 		"hook_failures_total",
 		"Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.",
 	)
+	metricStreamsClosed = newMetricDesc(
+		"streams_closed_total",
+		"Streams whose close hooks have run on this node: done, failed, cancelled, lost or too_slow.",
+		"reason",
+	)
 	metricSignals = newMetricDesc(
 		"signals_total",
 		"Signals and changes of presence in the sessions of this node: received, delivered to a client or handler, replaced under load, or refused.",
@@ -82,6 +87,11 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricTasksPostponed, tasks.Postponed)
 	to.counter(metricHookFailures, count(worker.HookFailed))
 	to.counter(metricTimeouts, count(worker.HandlerTimedOut))
+	to.counter(metricStreamsClosed, count(worker.StreamDone), "done")
+	to.counter(metricStreamsClosed, count(worker.StreamFailed), "failed")
+	to.counter(metricStreamsClosed, count(worker.StreamCancelled), "cancelled")
+	to.counter(metricStreamsClosed, count(worker.StreamLost), "lost")
+	to.counter(metricStreamsClosed, count(worker.StreamTooSlow), "too_slow")
 	signals := src.Worker.SignalCounts()
 	to.counter(metricSignals, signals.Received.Load(), "received")
 	to.counter(metricSignals, signals.Delivered.Load(), "delivered")

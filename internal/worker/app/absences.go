@@ -25,7 +25,7 @@ const (
 )
 
 // absence identifies an alarm handler or a task that a session needs, and that no connected app has. The field kind is
-// kindAlarm or kindTask.
+// kindAlarm, kindTask or kindStreamClose.
 type absence struct{ session, kind, name string }
 
 // attempts holds the times of the first and the last failed attempt to find an app that has a certain handler.
@@ -41,14 +41,14 @@ type absences struct {
 	sweptAt time.Time
 }
 
-// noteWait records that no connected app has the handler of an alarm, a task or a task's result. It reports whether the
+// noteWait records that no connected app has the handler of an alarm, a task, a task's result or a closed stream. It reports whether the
 // handler has been missing for missingHandlerWait, so that the alarm or task must fail. For any other kind of handler,
 // noteWait records nothing and returns false: a hook that no app has is simply not called.
 func (s *absences) noteWait(session, kind, name string) (isOverdue bool) {
 	if kind == kindTaskResult {
 		kind = kindTask
 	}
-	if kind != kindAlarm && kind != kindTask {
+	if kind != kindAlarm && kind != kindTask && kind != kindStreamClose {
 		return false
 	}
 	s.mu.Lock()

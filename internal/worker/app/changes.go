@@ -39,6 +39,7 @@ func (c changes) apply(m *message) error {
 			c.applyTasks,
 		),
 		ifAny(m.Messages, c.applyMessages),
+		ifAny(m.Streams, c.applyStreamOps),
 		ifAny(m.Signals, c.applySignals),
 		ifAny(m.Expel, c.applyExpulsions),
 	)

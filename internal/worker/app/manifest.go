@@ -32,6 +32,7 @@ type sessionType struct {
 	Queries   map[string]handlerSpec `json:"queries"`
 	Alarms    map[string]handlerSpec `json:"alarms"`
 	Tasks     map[string]handlerSpec `json:"tasks"`
+	Streams   map[string]handlerSpec `json:"streams"`
 	Signals   map[string]handlerSpec `json:"signals"`
 	Room      bool                   `json:"room"`   // it has memory, ticks or signal handlers
 	Memory    string                 `json:"memory"` // memoryCache or memoryLive; empty without memory
@@ -128,7 +129,7 @@ func errBadName(kind, name string) error {
 
 func (t *sessionType) check() error {
 	const day = float64(24 * time.Hour / time.Millisecond)
-	for _, handlers := range [...]map[string]handlerSpec{t.Calls, t.Queries, t.Alarms, t.Tasks, t.Signals} {
+	for _, handlers := range [...]map[string]handlerSpec{t.Calls, t.Queries, t.Alarms, t.Tasks, t.Streams, t.Signals} {
 		for name, h := range handlers {
 			switch {
 			case !topic.IsName(name):
@@ -184,6 +185,8 @@ func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok b
 		ok = t.OnLeave
 	case kindExpiry:
 		ok = t.OnExpiry
+	case kindStreamOpen, kindStreamMessage, kindStreamEnd, kindStreamClose:
+		h, ok = t.Streams[name]
 	case kindTask, kindTaskResult:
 		h, ok = t.Tasks[name]
 	default:

@@ -40,6 +40,11 @@ const (
 	kindSave       = "save"
 	kindMigrate    = "migrate"
 
+	kindStreamOpen    = "stream_open"
+	kindStreamMessage = "stream_message"
+	kindStreamEnd     = "stream_end"
+	kindStreamClose   = "stream_close"
+
 	kindAuthorize     = "authorize"
 	kindAuthorizeOpen = "authorize_open"
 )
@@ -71,6 +76,10 @@ type request struct {
 	Members []string `json:"members,omitempty"`
 	Sender  string   `json:"sender,omitempty"`
 	To      string   `json:"to,omitempty"`
+
+	Stream  *streamInfo   `json:"stream,omitempty"`
+	Streams []*streamInfo `json:"streams,omitempty"`
+	Format  string        `json:"format,omitempty"`
 
 	Version uint64                     `json:"version,string,omitempty"`
 	Next    uint64                     `json:"next,string,omitempty"`
@@ -184,6 +193,14 @@ type message struct {
 	Messages json.RawMessage `json:"messages"`
 	Expel    json.RawMessage `json:"expel"`
 	Close    bool            `json:"close"`
+
+	Streams json.RawMessage `json:"streams"`
+	Later   bool            `json:"later"`
+	// These fields, or Value, belong to a task's message for a stream.
+	Stream     string          `json:"stream"`
+	Text       *string         `json:"text"`
+	Bytes      *[]byte         `json:"bytes"`
+	Checkpoint json.RawMessage `json:"checkpoint"`
 
 	Signals json.RawMessage `json:"signals"`
 	Advance bool            `json:"advance"`

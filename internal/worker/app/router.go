@@ -67,6 +67,20 @@ func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+	case handler.FromStream:
+		if toApp = call.InApp; toApp {
+			if !r.isServedByApps(tx.Session()) && call.Stream.Hook == handler.StreamOpen {
+				return nil, wire.Errorf(
+					wire.Code_UNKNOWN_METHOD,
+					"this server has no stream %q, and no app serves this session",
+					call.Method,
+				)
+			}
+			var err error
+			if req, err = newStreamRequest(call); err != nil {
+				return nil, err
+			}
+		}
 	case handler.FromAlarm:
 		req.Kind, req.Key, toApp = kindAlarm, call.Timer.GetKey(), call.Timer.BelongsToApp()
 	case handler.FromTaskResult:
@@ -75,6 +89,9 @@ func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	case handler.FromAlarmFailure:
 		req.Kind, req.Name, req.Error, toApp = kindFailure, call.Timer.GetName(), failureOf(call.Err), call.Timer.BelongsToApp()
 		req.Key = call.Timer.GetKey()
+		if call.Stream != nil {
+			req.Stream = describeStream(call.Stream.Stream)
+		}
 		if t := call.Task; t != nil {
 			req.Task = &endedTask{Result: t.Result, Error: failureOf(t.Err)}
 			_, req.Name, _ = strings.Cut(t.Name, ":")

@@ -101,6 +101,8 @@ func (r *run) chooseApp() (app choice, err error) {
 	switch isMethod := req.Kind == kindCall || req.Kind == kindQuery; {
 	case err == errNoHandler && isMethod:
 		return app, wire.Errorf(wire.Code_UNKNOWN_METHOD, "no app that serves this session has the method %q", req.Name)
+	case err == errNoHandler && req.Stream != nil && req.Stream.End == nil:
+		return app, wire.Errorf(wire.Code_UNKNOWN_METHOD, "no app that serves this session has the stream %q", req.Name)
 	case err == errNoHandler && req.isOfLogin():
 		return app, handler.ErrNoAuthorizer
 	case err == errNoHandler && req.Kind == kindFailure:
@@ -127,7 +129,7 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, handler.NotRunError{Err: errNoHandler}
 	case r.tx != nil && app.kind != kindQuery && !r.pool.admitRun(req, app.conn):
 		return app, errRoomChangesHands(req)
-	case req.Tab != "" && app.kind == kindCall && app.conn.tracksMembers(req.Session) && r.tx.AwaitsJoin():
+	case req.Tab != "" && (app.kind == kindCall || app.kind == kindStreamOpen) && app.conn.tracksMembers(req.Session) && r.tx.AwaitsJoin():
 		return app, errAwaitsJoin
 	}
 	return app, nil
@@ -151,6 +153,7 @@ func (r *run) send(c *conn) (*message, error) {
 		if r.req.Kind != kindQuery {
 			r.tx.DiscardItems() // an app that was lost may have sent edits
 			r.req.Next, r.req.Lists = r.tx.NextLabel(), lastNumbers(r.view)
+			r.req.Streams = listStreams(r.tx)
 		}
 	}
 	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)
@@ -281,6 +284,8 @@ func (r *run) apply(c *conn, m *message) ([]byte, error) {
 		return nil, c.reportInvalid(r.req, wire.Errorf(wire.Code_BAD_REQUEST, "expected a result, not %q", m.Type))
 	case m.Error != nil:
 		return nil, m.Error.asError()
+	case m.Later && r.req.Kind == kindStreamMessage:
+		return nil, handler.ErrLater
 	case r.req.onlyReads():
 		return orNull(m.Reply), nil
 	}
@@ -321,6 +326,9 @@ func (f *failure) asError() (err error) {
 // countResult counts the outcome of a handler or a task as Stats.OK or Stats.Failed, and passes the outcome on. The
 // reply is dropped if err is set.
 func (p *Pool) countResult(reply []byte, err error) ([]byte, error) {
+	if err == handler.ErrLater {
+		return nil, err
+	}
 	if err != nil {
 		p.failed.Add(1)
 		return nil, err

@@ -119,6 +119,9 @@ func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, er
 			err = a.Emit(orNull(m.Value))
 		case m.Type == "checkpoint":
 			err = a.SaveCheckpoint(orNull(m.Value))
+		case m.Type == "send":
+			format, payload := streamPayload{m.Value, m.Text, m.Bytes}.decode()
+			err = a.SendToStream(m.Stream, wire.NewStreamPiece(format, payload, false), orNull(m.Checkpoint))
 		case m.Type != "result":
 			return nil, x.conn.reportInvalid(req, wire.Errorf(wire.Code_BAD_REQUEST, "expected a result, not %q", m.Type))
 		case m.Error != nil:

@@ -60,6 +60,7 @@ type MethodKind uint8
 const (
 	MethodWrite MethodKind = iota + 1
 	MethodRead
+	MethodStream // no method, but the hooks of a stream
 )
 
 // Hooks lists the optional handlers of an Application.
@@ -106,8 +107,10 @@ type Call struct {
 	// message, and the task's key for a task's result.
 	Peer string
 	// InApp is set if an app runs the hook instead of the node. It applies to the hooks for a join, a leave, an expiry,
-	// an undeliverable message and an upgrade of the state.
+	// an undeliverable message, a stream and an upgrade of the state.
 	InApp bool
+	// Stream is set for the hook of a stream, and for the failure hook that follows a stream's close hook.
+	Stream *StreamEvent
 	// Member is the user who has joined or left, for a join or leave hook.
 	Member Member
 	// Err is the error that a hook or a result handler is told of: why the alarm's handler or the task has failed, or
@@ -148,6 +151,7 @@ const (
 	FromLeave
 	FromExpiry
 	FromUpgrade
+	FromStream
 )
 
 // IsStored reports whether calls of this origin are triggered by a timer or a message that is stored in the replicated

@@ -86,13 +86,13 @@ func (tx *Tx) checkItemLimits(l *wire.Collection, value []byte) error {
 		return errTooManyChanges
 	case tx.itemBytes+len(value) > EffectBytesMax:
 		return errEffectsTooLarge
-	case l == nil && len(slices.DeleteFunc(tx.over.drafts.describeAll(tx.over.base), isOutput)) >= wire.CollectionsMax:
+	case l == nil && len(slices.DeleteFunc(tx.over.drafts.describeAll(tx.over.base), isInternal)) >= wire.CollectionsMax:
 		return errTooManyCollections
 	}
 	return nil
 }
 
-func isOutput(l *wire.Collection) bool { return wire.IsOutputList(l.GetName()) }
+func isInternal(l *wire.Collection) bool { return wire.IsInternalList(l.GetName()) }
 
 // changeItem records the handler's change of one item of a collection. The caller has checked the limits. tx.mu is
 // held.

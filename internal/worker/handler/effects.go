@@ -18,7 +18,7 @@ const EffectBytesMax = 3 << 20
 
 var errEffectsTooLarge = wire.Errorf(
 	wire.Code_VALUE_TOO_LARGE,
-	"a handler's changes, pushes, alarms and messages have at most %d bytes together",
+	"a handler's changes, pushes, alarms, and messages to sessions and streams have at most %d bytes together",
 	EffectBytesMax,
 )
 
@@ -36,6 +36,9 @@ func EffectBytes(w *wire.Write) int {
 	}
 	for i, p := range w.Pushes {
 		n += len(p) + len(w.RecipientOf(i))
+	}
+	for _, value := range w.SharedValues {
+		n += len(value) + wire.EntryOverheadBytes
 	}
 	for _, user := range w.Expel {
 		n += len(user) + wire.EntryOverheadBytes
@@ -75,6 +78,7 @@ func (tx *Tx) Keep() (*wire.Write, error) {
 	for key, b := range o.own {
 		w.Changes = append(w.Changes, &wire.Change{Key: key, Value: b.value, Delete: b.delete})
 	}
+	shareEqualPieces(w)
 	if EffectBytes(w) > EffectBytesMax {
 		tx.Discard()
 		return nil, errEffectsTooLarge

@@ -25,7 +25,7 @@ func (tx *Tx) addOutputs(task *wire.TimerID, pushes [][]byte) error {
 
 // dropEndedOutputs deletes the stored outputs of each task that this transaction removes, because the task was
 // cancelled or its result was handled. It runs after the handler has returned, so that the handler can still read the
-// outputs.
+// outputs. It also deletes the list of a stream whose kept failure an operator has resolved.
 func (tx *Tx) dropEndedOutputs() {
 	drop := func(id *wire.TimerID) {
 		if id.IsTask() {
@@ -36,6 +36,9 @@ func (tx *Tx) dropEndedOutputs() {
 	for _, c := range tx.timers {
 		if c.GetCancel() {
 			drop(c.GetId())
+		}
+		if c.GetCancel() && c.GetId().IsStream() {
+			tx.over.drafts.remove(tx.over.base, wire.StreamList(c.GetId().GetKey()))
 		}
 	}
 }

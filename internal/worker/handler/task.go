@@ -161,3 +161,32 @@ func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) error {
 	next.State = state
 	return tx.ChangeTimer(next)
 }
+
+// ApplyStreamSends sends the messages of a task's report to their streams. The receipt names the streams that have
+// closed, and those for whose clients the task must wait. A stream that cannot take a message closes with that error,
+// so that its client does not miss the message without notice.
+func (tx *Tx) ApplyStreamSends(sends []*wire.StreamSend) *wire.TaskReceipt {
+	var ids []string
+	for _, send := range sends {
+		id, message := send.GetStream(), wire.StreamPiece(send.GetMessage())
+		err := message.CheckInput()
+		if err == nil {
+			err = tx.SendToStream(id, message.Format(), message.Payload())
+		}
+		if err != nil {
+			_ = tx.CloseStream(id, FailedStream(err)) // it fails if the stream has closed already
+		}
+		if !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	receipt := &wire.TaskReceipt{}
+	for _, id := range ids {
+		if s, isOpen := tx.Stream(id); !isOpen {
+			receipt.Closed = append(receipt.Closed, id)
+		} else if s.Backlog > wire.StreamBacklogHigh {
+			receipt.Congested = append(receipt.Congested, id)
+		}
+	}
+	return receipt
+}

@@ -41,6 +41,7 @@ type Tx struct {
 	// itemChanges and itemBytes count the handler's changes of collection items, and the bytes of their values, for the
 	// limits. A change counts even if a later change has overwritten it.
 	itemChanges, itemBytes int
+	streamBytes            int // the size of the handler's pieces for streams, which itemBytes omits
 	reads                  readBudget
 }
 

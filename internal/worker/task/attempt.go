@@ -120,10 +120,11 @@ type reporter struct {
 	// whose virtual time stands still while a goroutine waits for a mutex.
 	sending chan struct{}
 
-	mu    sync.Mutex
-	queue [][]byte // outputs that are not sent yet
-	bytes int      // the total size of the outputs in queue
-	next  uint64   // index of the next output
+	mu      sync.Mutex
+	queue   [][]byte // outputs that are not sent yet
+	bytes   int      // the total size of the outputs in queue
+	next    uint64   // index of the next output
+	streams streamQueue
 }
 
 func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Config, info handler.TaskAttempt) *reporter {
@@ -148,11 +149,15 @@ func (r *reporter) queueOutput(value []byte) bool {
 	}
 	push := topic.EncodeOutput(r.info.Name, topic.Output{Key: r.info.Key, Attempt: int(r.info.Number), Index: r.next, Value: value})
 	r.queue, r.bytes, r.next = append(r.queue, push), r.bytes+len(push), r.next+1
+	r.wakeSender()
+	return true
+}
+
+func (r *reporter) wakeSender() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
 	}
-	return true
 }
 
 // sendOutputs sends queued outputs in the background until the attempt ends. It sends at most once in reportEvery, so
@@ -172,25 +177,28 @@ func (r *reporter) sendOutputs() {
 
 func (r *reporter) flushOutputs() error { return r.sendAfterOutputs(nil) }
 
-// sendAfterOutputs sends the queued outputs, and then report, if it is not nil.
+// sendAfterOutputs sends the queued outputs and messages for streams, and then report, if it is not nil. After the
+// session has refused messages, it sends only a report of a failure.
 func (r *reporter) sendAfterOutputs(report *wire.TaskReport) error {
 	r.sending <- struct{}{}
 	defer func() { <-r.sending }()
 	r.mu.Lock()
 	pushes, outputs := r.queue, r.next
 	r.queue, r.bytes = nil, 0
+	messages := r.streams.take()
 	r.mu.Unlock()
 	if len(pushes) > 0 {
-		if err := r.send(&wire.TaskReport{Pushes: pushes}); err != nil {
+		if _, err := r.send(&wire.TaskReport{Pushes: pushes}); err != nil {
 			r.cancel(err) // later outputs must not follow a gap
 			return err
 		}
 	}
-	if report == nil {
-		return nil
+	if err := r.sendStreamReport(messages); report == nil || err != nil && report.GetResult().GetCode() == wire.Code_OK {
+		return err
 	}
 	report.CheckpointOutputs = outputs
-	return r.send(report)
+	_, err := r.send(report)
+	return err
 }
 
 // sendResult sends the attempt's last report, after the queued outputs. It adds the outcome to the report: failure if
@@ -210,7 +218,10 @@ func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure er
 	}
 	err := r.sendAfterOutputs(report)
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_LARGE {
-		tooLarge := &wire.Reply{Code: wire.Code_STATE_TOO_LARGE, Message: "the result of the task does not fit the session's state"}
+		tooLarge := &wire.Reply{
+			Code:    wire.Code_STATE_TOO_LARGE,
+			Message: "the task's result or checkpoint does not fit the session's state",
+		}
 		return r.sendAfterOutputs(&wire.TaskReport{Result: tooLarge})
 	}
 	return err
@@ -219,18 +230,18 @@ func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure er
 // send commits one report at the session's owner. It retries while the report is refused because of a quota, a storage
 // limit or overload. It returns STATE_TOO_LARGE to the caller. Any other error also cancels the attempt, because the
 // report may or may not have taken effect.
-func (r *reporter) send(report *wire.TaskReport) error {
+func (r *reporter) send(report *wire.TaskReport) (receipt []byte, _ error) {
 	report.Attempt = r.info.Ref
 	payload, err := proto.Marshal(report)
 	for err == nil && r.ctx.Err() == nil {
-		_, err = r.cfg.Call(r.ctx, r.info.Session, wire.TaskReportMethod, payload)
+		receipt, err = r.cfg.Call(r.ctx, r.info.Session, wire.TaskReportMethod, payload)
 		switch wire.CodeOf(err) {
 		case wire.Code_OK, wire.Code_STATE_TOO_LARGE:
-			return err
+			return receipt, err
 		case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_COLLECTIONS_FULL, wire.Code_OVERLOADED:
 			err = env.Sleep(r.ctx, r.cfg.Clock, noSpaceRetry)
 		}
 	}
 	r.cancel(err)
-	return context.Cause(r.ctx)
+	return nil, context.Cause(r.ctx)
 }

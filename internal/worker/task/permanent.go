@@ -26,6 +26,7 @@ var PermanentRefusals = []wire.Code{
 	wire.Code_REPLY_TOO_LARGE,
 	wire.Code_REQUEST_TOO_LARGE,
 	wire.Code_STATE_TOO_LARGE,
+	wire.Code_STREAM_ENDED,
 	wire.Code_TOO_MANY_ITEMS,
 	wire.Code_VALUE_TOO_LARGE,
 }

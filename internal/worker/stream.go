@@ -1,0 +1,139 @@
+package worker
+
+import (
+	"iter"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/streams"
+)
+
+// This file connects a session's actor with its streams.Table. stream_hooks.go builds the Writes of streams.
+
+// piecesRetry is how soon the actor looks again for pieces that the local replica has not applied yet.
+const piecesRetry = 5 * time.Millisecond
+
+// Send and CountMemory implement streams.Conn.
+func (a *attachment) Send(f *wire.ServerFrame) error { return a.link.Send(f) }
+func (a *attachment) CountMemory(bytes int)          { a.link.CountMemory(bytes) }
+
+// updateStreams brings the table of streams to the activation's state. s.mu is held.
+func (s *session) updateStreams() {
+	c := streams.Committed{Change: s.act.change, Life: s.act.life, Timers: s.act.timers, Collections: s.act.collections}
+	s.streams.Update(c, s.w.cfg.Clock.Now())
+}
+
+// handleStreamInput handles a client's frame about one of its streams. s.mu is held.
+func (s *session) handleStreamInput(att *attachment, in *wire.StreamInput) {
+	if att.listens {
+		att.link.Bye(wire.Code_NOT_READ_ONLY, "a listener has no streams")
+		return
+	}
+	if att.isDisconnected {
+		return
+	}
+	s.updateStreams()
+	if err := s.streams.Receive(att, att.authenticatedTab(), in); err != nil {
+		s.disconnectClient(att, wire.AsError(err))
+	}
+	s.wakeActor()
+}
+
+// leaveStreams ends what an attachment gets of its streams. They count as absent until their tab follows them on
+// another attachment. s.mu is held.
+func (s *session) leaveStreams(att *attachment) {
+	att.isDisconnected = true
+	s.streams.Disconnect(att, s.w.cfg.Clock.Now())
+}
+
+// sendStreamOutput sends the clients of streams what has been committed for them. s.mu is held.
+func (s *session) sendStreamOutput() {
+	s.updateStreams()
+	if s.streams.Deliver(s.committedPieces) {
+		s.wakeAfter(piecesRetry)
+	}
+}
+
+// committedPieces implements streams.Pieces. New pieces come from the activation's memory, and older ones from the local
+// replica. A piece never changes, so it does not matter if the replica is ahead. s.mu is held.
+func (s *session) committedPieces(list string, next uint64) iter.Seq[wire.StreamPiece] {
+	return func(yield func(wire.StreamPiece) bool) {
+		if _, isRecent := s.act.recentItems.get(list, wire.ListKey(next)); !isRecent {
+			view := s.w.viewReplica()
+			defer view.Close()
+			session := view.Session(s.id)
+			if session == nil {
+				return
+			}
+			for key, value := range session.Items(list).Keys(wire.ListKey(next)) {
+				if wire.ListNumber(key) != next || !yield(append(wire.StreamPiece(nil), value...)) {
+					return
+				}
+				next++
+			}
+		}
+		for {
+			value, ok := s.act.recentItems.get(list, wire.ListKey(next))
+			if !ok || !yield(value) {
+				return
+			}
+			next++
+		}
+	}
+}
+
+// streamSource is the workSource for the messages of streams, and for the Writes that trim and release them. A
+// stream's opening is a call, and its close hook is the work of its timer.
+type streamSource struct{}
+
+// streamLane is the key under which the steps of a stream back off. Its messages have their own, so that a message that
+// waits does not delay a trim.
+type streamLane struct {
+	id         string
+	ofMessages bool
+}
+
+var (
+	// streamMessagePolicy is the policy for the messages of streams. A message waits for a while if the cluster lacks
+	// space, or the inbox of a receiver is full. Any other refusal closes its stream.
+	streamMessagePolicy = policy{
+		noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_INBOX_FULL}, spaceWait: hookSpaceWait,
+		recordsRefusal: true, pauseMin: 5 * time.Millisecond, pauseMax: 250 * time.Millisecond,
+	}
+	// streamUpkeepPolicy is the policy for trims and releases, which run until they succeed.
+	streamUpkeepPolicy = policy{pauseMin: piecesRetry, pauseMax: 5 * workRetry}
+)
+
+func (streamSource) hasWork(s *session) bool {
+	s.updateStreams()
+	return s.streams.HasWork()
+}
+
+func (streamSource) offer(b *batch) {
+	s := b.s
+	s.sendStreamOutput()
+	if s.streams.IsEmpty() {
+		return
+	}
+	if next := s.streams.Expire(s.w.cfg.Clock.Now(), s.w.isAfterDelay()); next > 0 {
+		s.wakeAfter(next)
+	}
+	for step := range s.streams.Steps() {
+		lane := streamLane{step.Timer.GetKey(), step.Message != nil}
+		if s.isReady(lane) && !b.add(newStreamRequest(step, lane)) {
+			return
+		}
+	}
+}
+
+// makesSpaceFor closes the stream with the largest backlog if the log has refused a request for lack of space, and
+// reports whether it does. The request may then run once more. s.mu is held.
+func (s *session) makesSpaceFor(r *request, code wire.Code) bool {
+	lacksSpace := code == wire.Code_COLLECTIONS_FULL || code == wire.Code_QUOTA_EXCEEDED || code == wire.Code_BUDGET_EXCEEDED
+	if !lacksSpace || r.hasMadeSpace {
+		return false
+	}
+	s.updateStreams()
+	r.hasMadeSpace = s.streams.Shed()
+	return r.hasMadeSpace
+}

@@ -1,0 +1,60 @@
+package streams
+
+import "github.com/baton-cluster/baton/internal/wire"
+
+const (
+	// trimBytesMin is the size of acknowledged pieces that is worth a Write to delete them.
+	trimBytesMin = 64 << 10
+	// shedBytesMin is the smallest backlog for which a stream closes when its session has no space.
+	shedBytesMin = 256 << 10
+)
+
+// isCongested reports whether the client's messages must wait until it has read more.
+func (s *stream) isCongested() bool { return s.list.GetBytes() > wire.StreamBacklogHigh }
+
+// needsTrim reports whether the acknowledged pieces are to be deleted now. Their size is estimated from the list's
+// average. The estimate may be far too low, so a congested list is trimmed in any case.
+func (s *stream) needsTrim() bool {
+	if s.list.GetCount() == 0 || s.received < s.list.First() {
+		return false
+	}
+	count := s.received - s.list.First() + 1
+	return s.isCongested() || count*s.list.GetBytes()/s.list.GetCount() >= trimBytesMin
+}
+
+// backlog returns the size of the stream's list, or 0 if the list is about to shrink.
+func (s *stream) backlog() uint64 {
+	if s.release != nil || s.needsTrim() {
+		return 0
+	}
+	return s.list.GetBytes()
+}
+
+// releaseSlowReaders marks the streams for release whose backlogs exceed a limit.
+func (t *Table) releaseSlowReaders() {
+	total := uint64(0)
+	for _, s := range t.streams {
+		if s.backlog() > wire.StreamBacklogMax {
+			s.releaseAs(endTooSlow)
+		}
+		total += s.backlog()
+	}
+	if total > wire.SessionBacklogMax {
+		t.Shed()
+	}
+}
+
+// Shed marks the stream with the largest backlog for release, so that its reader does not take the space of the
+// session's other work (P9). It reports false if no backlog is large enough to matter.
+func (t *Table) Shed() bool {
+	var largest *stream
+	for _, s := range t.streams {
+		if s.backlog() >= shedBytesMin && (largest == nil || s.backlog() > largest.backlog()) {
+			largest = s
+		}
+	}
+	if largest != nil {
+		largest.releaseAs(endTooSlow)
+	}
+	return largest != nil
+}

@@ -1,0 +1,71 @@
+package streams
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Step is a Write that a stream needs. Exactly one of Release, TrimTo and Message is set.
+type Step struct {
+	Timer *wire.TimerID // has the stream's name, and its id as the key
+
+	// Release deletes the stream's list. It is the end of the stream if that is still open.
+	Release *wire.StreamEnd
+	// TrimTo deletes the pieces up to this number.
+	TrimTo uint64
+
+	// Message is a message of the client, whose hook runs. Number is its number, and From its connection.
+	Message wire.StreamPiece
+	Number  uint64
+	From    Conn
+	// TakenHere is the number of the stream's messages before this one that had not been taken when the table learned
+	// of the stream. If it is small, an earlier owner may have run the hook.
+	TakenHere uint64
+}
+
+// hasMessage reports whether the hook for a message of the stream may run now.
+func (s *stream) hasMessage() bool {
+	return s.follower != nil && len(s.follower.inbox) > 0 && s.release == nil && !s.isCongested()
+}
+
+// HasWork reports whether Steps or Deliver would do something, or a client is absent.
+func (t *Table) HasWork() bool {
+	return slices.ContainsFunc(t.streams, func(s *stream) bool {
+		return s.follower == nil || s.release != nil || s.needsTrim() || s.hasMessage() || t.hasOutput(s)
+	})
+}
+
+// Steps yields the Writes that the streams need, the most urgent first: releases and trims, which free space, and then
+// one message of each stream in turn. The stream that has waited longest comes first. A step is yielded again until
+// Update shows its effect.
+func (t *Table) Steps() iter.Seq[Step] {
+	return func(yield func(Step) bool) {
+		var waiting []*stream
+		for _, s := range t.streams {
+			if s.release != nil && !yield(Step{Timer: s.timer.GetId(), Release: s.release}) {
+				return
+			}
+			if s.release == nil && s.needsTrim() && !yield(Step{Timer: s.timer.GetId(), TrimTo: s.received}) {
+				return
+			}
+			if s.hasMessage() {
+				waiting = append(waiting, s)
+			}
+		}
+		slices.SortStableFunc(waiting, func(a, b *stream) int { return cmp.Compare(a.turn, b.turn) })
+		for i := 0; len(waiting) > 0; i++ {
+			for _, s := range waiting {
+				m := s.follower.inbox[i]
+				step := Step{Timer: s.timer.GetId(), Message: m.piece, Number: m.number, From: s.follower.conn}
+				step.TakenHere = m.number - 1 - s.takenFirst
+				if !yield(step) {
+					return
+				}
+			}
+			waiting = slices.DeleteFunc(waiting, func(s *stream) bool { return len(s.follower.inbox) == i+1 })
+		}
+	}
+}
