@@ -90,6 +90,7 @@ export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<
   signals: {}
   presence: any
   memory: undefined
+  streams: {}
 }>
 
 /**

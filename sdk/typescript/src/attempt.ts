@@ -11,22 +11,38 @@ import { InvalidValueError } from './refusals.js'
 import { unknownHandler } from './run.js'
 import { Draft } from './state.js'
 import { runHasEnded } from './strays.js'
+import { encodePayload, toPayload } from './streams/payload.js'
 
 /** An attempt's way to its node. Values are JSON texts. */
 export interface TaskLink {
   /** Resolves when the node has acknowledged an output or a checkpoint. */
   report(type: 'emit' | 'checkpoint', value: string): Promise<void>
+  /** Resolves when the node has queued a stream's message. `members` are the further members of the JSON object. */
+  send(members: string): Promise<void>
   call(name: string, input: string | undefined): Promise<unknown>
   fetch: Fetch
 }
 
 const maxValueBytes = 1008 << 10
+const maxStreamMessageBytes = 1000 << 10
 
 function encodeValue(value: unknown, subject: string): string {
   const text = encode(value, subject) ?? 'null'
   if (Buffer.byteLength(text) > maxValueBytes)
     throw new AppError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
   return text
+}
+
+/** Returns the members of the message `send` that follow its `id`. */
+function encodeSend(stream: string, message: unknown, checkpoint: unknown): string {
+  if (typeof stream !== 'string' || stream === '')
+    throw new InvalidValueError("stream needs a stream's id: pass s.id to the task")
+  if (checkpoint === undefined)
+    throw new InvalidValueError('send needs a checkpoint, from which a later attempt continues after this message')
+  const payload = toPayload(message)
+  if (payload.bytes > maxStreamMessageBytes)
+    throw new AppError('value_too_large', `the message exceeds ${maxStreamMessageBytes} bytes: send it in parts`)
+  return `"stream":${JSON.stringify(stream)},${encodePayload(payload)},"checkpoint":${encodeValue(checkpoint, 'the checkpoint')}`
 }
 
 /** Runs one attempt of a task, and returns its result as JSON text, after all of its reports have ended. */
@@ -59,6 +75,11 @@ export async function runAttempt(
     return inTurn(kind, () => link.report(kind, text))
   }
 
+  function send(stream: string, message: unknown, checkpoint: unknown): Promise<void> {
+    const members = encodeSend(stream, message, checkpoint)
+    return inTurn('send', () => link.send(members))
+  }
+
   function call(name: string, input: unknown): Promise<any> {
     if (!type!.calls.has(name) && !type!.queries.has(name))
       throw new TypeError(`no call "${name}": add its handler to calls`)
@@ -86,6 +107,7 @@ export async function runAttempt(
     call,
     output: (name, options) => outputOf(channel, name, options),
     checkpoint: value => report('checkpoint', value),
+    stream: id => ({ send: (message, checkpoint) => send(id, message, checkpoint) }),
     state: () =>
       channel.read({ state: true }, page => ({ ...type.shape.createObject(new Draft(toState(page.state ?? {}))) })),
   }

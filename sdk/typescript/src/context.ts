@@ -2,6 +2,7 @@
 
 import type { AnyType, Arguments, Calls, TaskOutput } from './client/types.js'
 import type { ListReader, Readers, Writers } from './collections.js'
+import type { Stream, StreamEnd, StreamInfo, TaskStream } from './streams/types.js'
 
 /** Lets other systems recognize a repeated or outdated run. */
 export interface Fence {
@@ -42,6 +43,7 @@ export interface Declared {
   alarms: object
   tasks: object
   signals: object
+  streams: object
   memory: unknown
 }
 
@@ -51,9 +53,11 @@ export interface Undeclared {
   alarms: any
   tasks: any
   signals: any
+  streams: any
   memory: any
 }
 
+type AnyStream<Streams> = 0 extends 1 & Streams ? Stream : Streams[keyof Streams]
 type NameIn<Values> = keyof Values & string
 type Optional<Value, Rest extends unknown[] = []> = undefined extends Value
   ? [value?: Value, ...Rest]
@@ -69,7 +73,7 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   readonly session: string
   /** The caller's identity, or the empty string. */
   readonly identity: string
-  /** Who has made the call or query. It is undefined for a back end, a message, an alarm, a task and a hook. */
+  /** Who has made the call, the query or a stream's message. It is undefined for a back end, a message, an alarm, a task and a hook. */
   readonly member: Caller | undefined
   /**
    * The session's members, sorted by id. With `onJoin` or `onLeave` they are those whose join has succeeded, and that have not left. Otherwise they
@@ -179,8 +183,12 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   startTask<Name extends NameIn<D['tasks']>>(name: Name, ...input: Optional<D['tasks'][Name], [options?: Keyed]>): void
   /** Cancels a task, and returns whether it was running. Its `done` handler does not run. */
   cancelTask(name: NameIn<D['tasks']>, options?: Keyed): boolean
+  /** Returns a stream, or undefined if it is not open. If the type has several streams, a check of `name` gives it its type. */
+  stream(id: string): AnyStream<D['streams']> | undefined
+  /** The session's open streams. */
+  readonly streams: readonly AnyStream<D['streams']>[]
   /**
-   * Puts a user out who has come by a login. With the commit, the user's streams end, and get no push of this handler.
+   * Puts a user out who has come by a login. With the commit, the user's attachments end, and get no push of this handler.
    * The user's next request asks `authorize` again, so also change the state from which that decides. Tickets stay valid.
    */
   expel(user: string | Member): void
@@ -189,9 +197,10 @@ export interface TxMembers<S, D extends Declared = Undeclared>
 }
 
 /** One attempt of a task. It runs beside the session, which may change between any two of its reads. */
-export type TaskContext<Checkpoint = any, S = unknown, C = {}> = TaskMembers<Checkpoint, S> & Readers<C>
+export type TaskContext<Checkpoint = any, S = unknown, C = {}, Outgoing = any> = TaskMembers<Checkpoint, S, Outgoing> &
+  Readers<C>
 
-export interface TaskMembers<Checkpoint, S> {
+export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   readonly session: string
   readonly key: string
   readonly identity: string
@@ -219,6 +228,8 @@ export interface TaskMembers<Checkpoint, S> {
   call(name: string, input?: unknown): Promise<any>
   /** Saves progress for later attempts, and resolves when it is committed. */
   checkpoint(value: Checkpoint): Promise<void>
+  /** Returns a stream, by the id that a handler has passed to the task. Only handlers can close it. */
+  stream(id: string): TaskStream<Outgoing, Checkpoint>
   /** Resolves to a copy of the session's present state. */
   state(): Promise<S>
 }
@@ -232,9 +243,9 @@ export type TaskOutcome<Result> =
       readonly error: { readonly code: string; readonly message: string }
     }
 
-/** An alarm or a task's result whose handler has failed, and will not be retried; or a message that has had no effect. */
+/** An alarm, a task's result or a stream's end whose handler has failed, and will not be retried; or a message that has had no effect. */
 export type FailedWork = {
-  /** The name of the alarm, the task, or the receiver's call. */
+  /** The name of the alarm, the task, the stream, or the receiver's call. */
   readonly name: string
   /** The key of the alarm or task, or the empty string. */
   readonly key: string
@@ -247,4 +258,12 @@ export type FailedWork = {
   | { readonly kind: 'task'; readonly outcome: TaskOutcome<unknown>; readonly to?: undefined }
   /** `to` is the id of the receiver. */
   | { readonly kind: 'message'; readonly outcome?: undefined; readonly to: string }
+  /** `stream` and `end` are the arguments with which the hook `close` has failed. */
+  | {
+      readonly kind: 'stream'
+      readonly outcome?: undefined
+      readonly to?: undefined
+      readonly stream: StreamInfo
+      readonly end: StreamEnd
+    }
 )

@@ -4,6 +4,13 @@ import { type LoginHooks, loginHooksOf } from './login.js'
 import { checkName } from './protocol.js'
 import { type Accepted, isSchema, type Parsed, type Schema, type Schemas } from './schema.js'
 import { StateShape } from './state.js'
+import {
+  indexStreams,
+  type OpenStreams,
+  type StreamDefinition,
+  type StreamDefinitions,
+  type StreamTypes,
+} from './streams/definition.js'
 
 export interface CallOptions {
   /** Only callers with the permission `internal` may call it. */
@@ -108,7 +115,9 @@ export interface Declarations<
   Tasks extends string,
   Signals,
   M,
+  Streams extends object,
 > extends Declared {
+  streams: Streams
   signals: { [Name in keyof Signals]: Accepted<Signals[Name]> }
   memory: M
   topics: { [Name in keyof Topics]: Accepted<Topics[Name]> }
@@ -151,7 +160,7 @@ export interface Hooks<Context> {
   /** Runs when the session's TTL has passed. The session then ends, unless the hook sets an alarm or starts a task. */
   onExpiry?: (tx: Context) => unknown
   /**
-   * Runs for an alarm or a `done` handler that has failed six times, or permanently, and for a message that has had no effect.
+   * Runs for an alarm, a `done` handler or a stream's `close` that has failed six times, or permanently, and for a message that has had no effect.
    * Without this hook, or if it throws, the session keeps the failure until an operator retries or discards it.
    */
   onFailure?: (tx: Context, failure: FailedWork) => unknown
@@ -159,6 +168,8 @@ export interface Hooks<Context> {
 
 type Handlers<Context> = Record<string, Handler<Context, any, any>>
 type Alarm<Context, Input> = (tx: Context, input: Input, alarm: { readonly key: string }) => unknown
+
+type OutgoingOf<Stream> = Stream extends { send(message: infer Outgoing): void } ? Outgoing : never
 
 /** The handlers of a definition. `S`, `C` and `D` are as in `Tx`. */
 export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries>
@@ -171,7 +182,14 @@ export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, T
   calls?: Calls & Handlers<Tx<S, C, D>>
   queries?: Queries & Handlers<View<S, C, D>>
   alarms?: { [Name in Alarms]: Alarm<Tx<S, C, D>, NoInfer<InputOf<Inputs, Name>>> }
-  tasks?: { [Name in Tasks]: Task<TaskContext<any, S, C>, Tx<S, C, D>, NoInfer<InputOf<Inputs, Name>>, any> }
+  tasks?: {
+    [Name in Tasks]: Task<
+      TaskContext<any, S, C, OutgoingOf<D['streams'][keyof D['streams']]>>,
+      Tx<S, C, D>,
+      NoInfer<InputOf<Inputs, Name>>,
+      any
+    >
+  }
 }
 
 type SignalHandler<Context, Value> = (live: Context, value: Value, from: Caller) => unknown
@@ -191,13 +209,23 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
   freeMemory?: (memory: D['memory']) => unknown
 }
 
-export type DeclaredBy<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> = Declarations<
+export type DeclaredBy<
+  Topics,
+  Inputs,
+  Alarms extends string,
+  Tasks extends string,
+  Signals,
+  M,
+  StreamNames extends string,
+  StreamOptions,
+> = Declarations<
   Or<Topics, Schemas>,
   Or<Inputs, {}>,
   Or<Alarms, never>,
   Or<Tasks, never>,
   Or<Signals, {}>,
-  Or<M, any>
+  Or<M, any>,
+  OpenStreams<Or<StreamNames, never>, Or<StreamOptions, {}>>
 >
 
 /** The argument of `defineSession`. */
@@ -213,25 +241,41 @@ export interface Definition<
   Signals,
   Presence,
   M,
+  StreamNames extends string,
+  StreamOptions,
+  Streams,
 >
   extends
     Data<S, C, Topics, Inputs, Signals, Presence, M>,
     Code<
       Or<S, {}>,
       Or<C, {}>,
-      DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>,
+      DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M, StreamNames, StreamOptions>,
       Or<Inputs, {}>,
       Alarms,
       Tasks,
       Calls,
       Queries
     >,
-    LiveCode<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>, Or<Signals, {}>> {}
+    LiveCode<
+      Or<S, {}>,
+      Or<C, {}>,
+      DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M, StreamNames, StreamOptions>,
+      Or<Signals, {}>
+    > {
+  /** The streams that clients may open, each with its hooks `open`, `message`, `end` and `close`. */
+  streams?: Streams &
+    StreamDefinitions<
+      Tx<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M, StreamNames, StreamOptions>>,
+      StreamNames,
+      StreamOptions
+    >
+}
 
 /** An adapter's definition may have a function under this key. It gets the `tx` of each call, alarm and hook before the handler does. */
 export const beforeHandler = Symbol('beforeHandler')
 
-/** The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a union of names. */
+/** The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a union of names. `streams` is a StreamTypes. */
 export interface Types {
   state: any
   collections: any
@@ -242,6 +286,7 @@ export interface Types {
   signals: any
   presence: any
   memory: any
+  streams: any
 }
 
 const hookNames = ['onJoin', 'onLeave', 'onExpiry', 'onFailure'] as const
@@ -261,6 +306,7 @@ export class SessionType<T extends Types = Types> {
   readonly queries: ReadonlyMap<string, Handler<View<any>, any, unknown>>
   readonly alarms: ReadonlyMap<string, Alarm<Tx<any>, any>>
   readonly tasks: ReadonlyMap<string, Task<TaskContext, Tx<any>, any, any>>
+  readonly streams: ReadonlyMap<string, StreamDefinition>
   readonly hooks: Hooks<Tx<any>> = {}
   readonly signals: ReadonlyMap<string, Schema>
   readonly signalHandlers: ReadonlyMap<string, SignalHandler<Live, unknown>>
@@ -282,6 +328,7 @@ export class SessionType<T extends Types = Types> {
     this.queries = indexHandlers('query', definition.queries)
     this.alarms = indexHandlers('alarm', definition.alarms)
     this.tasks = indexHandlers('task', definition.tasks)
+    this.streams = indexStreams(definition.streams, definition.memory !== undefined)
     for (const name of hookNames) {
       if (definition[name] !== undefined && typeof definition[name] !== 'function')
         throw new TypeError(`${name} is not a function`)
@@ -343,7 +390,8 @@ export class SessionType<T extends Types = Types> {
 const reservedNames = new Set(
   (
     'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
-    'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint output call'
+    'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint output call ' +
+    'stream streams'
   ).split(' '),
 )
 
@@ -389,8 +437,26 @@ export function defineSession<
   Signals extends Schemas = {},
   Presence = Schema<any>,
   M = undefined,
+  StreamNames extends string = never,
+  StreamOptions = {},
+  Streams = {},
 >(
-  definition: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Presence, M>,
+  definition: Definition<
+    S,
+    C,
+    Topics,
+    Inputs,
+    Alarms,
+    Tasks,
+    Calls,
+    Queries,
+    Signals,
+    Presence,
+    M,
+    StreamNames,
+    StreamOptions,
+    Streams
+  >,
 ): SessionType<{
   state: S
   collections: C
@@ -401,6 +467,7 @@ export function defineSession<
   signals: Signals
   presence: Accepted<Presence>
   memory: M
+  streams: StreamTypes<Streams>
 }> {
   return new SessionType(definition)
 }

@@ -60,6 +60,9 @@ export function createRuntime(
 
 const noState = toState({})
 
+/** The kinds of runs whose error goes to a caller. */
+const requestKinds = new Set(['call', 'query', 'stream_open', 'stream_message', 'stream_end'])
+
 const toAppError = (failure: Failure | undefined) => failure && new AppError(failure.code, failure.message)
 
 /** Executes the runs, tasks and rooms of one connection. */
@@ -161,6 +164,7 @@ export class Dispatcher {
     if (message.isolate && !(await this.#announceStart(id, cancellation))) return
     const link: TaskLink = {
       report: async (type, value) => void (await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`)),
+      send: async members => void (await this.#ask(id, `{"type":"send","id":${id},${members}}`)),
       call: (name, input) => this.#ask(id, withMember({ type: 'call', id, name }, 'value', input)),
       fetch: this.#fetchFor(id, cancellation),
     }
@@ -255,7 +259,7 @@ export class Dispatcher {
     if (!(thrown instanceof AppError)) {
       this.runtime.log.error(`baton: ${kind} ${work.name} of ${JSON.stringify(work.session)} threw:`, thrown)
     }
-    const error = toFailure(thrown, kind === 'call' || kind === 'query')
+    const error = toFailure(thrown, requestKinds.has(kind))
     this.#sendResult(work, JSON.stringify({ type: 'result', id: work.id, error }))
   }
 

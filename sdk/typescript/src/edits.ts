@@ -22,6 +22,11 @@ export class Edits {
     this.#fetch = fetch
   }
 
+  /** The size of all edits of the run as JSON. */
+  get bytes(): number {
+    return this.#bytes
+  }
+
   add(text: string): void {
     if ((this.#bytes += Buffer.byteLength(text)) > maxEditBytes) throw new LimitError('a handler writes at most 3 MiB')
     this.#unsent.push(text)

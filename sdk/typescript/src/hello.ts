@@ -25,10 +25,11 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
           timeout_ms: options?.timeoutMs,
           backoff_ms: options?.backoffMs,
         })),
+        ...(type.streams.size > 0 && { streams: describe(type.streams, () => ({})) }),
         ...(type.stateVersion > 0 && { state_version: type.stateVersion }),
         ...(type.signals.size > 0 && { signals: describeSignals(type) }),
         ...((type.memory || type.tick || type.signalHandlers.size > 0) && { room: true }),
-        ...(type.memory && { memory: type.saveMemory || type.tick || type.signalHandlers.size > 0 ? 'live' : 'cache' }),
+        ...(type.memory && { memory: hasLiveMemory(type) ? 'live' : 'cache' }),
         ...(type.logins.authorize && { authorize: true }),
         ...(type.logins.authorizeOpen && { authorize_open: true }),
         ...(type.hooks.onJoin && { on_join: true }),
@@ -38,6 +39,11 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
       }
     }),
   })
+}
+
+/** Reports whether the memory may hold what cannot be built again from the state. */
+function hasLiveMemory({ saveMemory, tick, signalHandlers, streams }: SessionType): boolean {
+  return Boolean(saveMemory || tick || signalHandlers.size > 0 || [...streams.values()].some(stream => stream.inMemory))
 }
 
 /** Lists the signals that members may send. */

@@ -2,6 +2,7 @@ import type { SessionType } from './define.js'
 import { type LossReason, Memory, minBytes } from './memory.js'
 import type { FreeMessage } from './protocol.js'
 import type { Logger } from './serve.js'
+import { QueueBudget } from './streams/socket.js'
 
 /** How long a memory outlives the connection to its node, which may have been only interrupted. */
 const orphanMs = 30_000
@@ -39,12 +40,15 @@ export class Memories {
   /** The memories whose connection has ended, by session. */
   readonly #orphans = new Map<string, Entry>()
   readonly #losses: { session: string; reason: LossReason }[] = []
+  readonly #queues: QueueBudget
   #bytes = 0
 
   constructor(
     readonly maxBytes: number,
     private readonly log: Logger,
-  ) {}
+  ) {
+    this.#queues = new QueueBudget(maxBytes)
+  }
 
   /** Returns the memory for a run. Each owner of a session has its own, so that a former owner cannot disturb the present one. */
   lease(type: SessionType, work: Work, link: object): Lease {
@@ -124,6 +128,7 @@ export class Memories {
     const logFailure = (thrown: unknown) => this.log.error(`baton: freeMemory of ${name} threw:`, thrown)
     const memory: Memory = new Memory({
       maxBytes: this.maxBytes,
+      queues: this.#queues,
       resized: bytes => {
         this.#bytes += bytes
         const half = this.maxBytes / 2

@@ -7,6 +7,8 @@ import type { Page, RunMessage, Selection } from './protocol.js'
 import type { Outcome, Success } from './run.js'
 import { Draft } from './state.js'
 import { runHasEnded } from './strays.js'
+import { isInMemory } from './streams/run.js'
+import type { Sockets } from './streams/sockets.js'
 import { Transaction } from './transaction.js'
 
 /** A handler's way to its session's memory. */
@@ -15,6 +17,9 @@ export interface MemoryAccess {
   peek(): unknown
   /** Is called after `peek`, before the handler may change the value. */
   change(): void
+  readonly isChanged: boolean
+  /** The sockets of the value. They are undefined while it is not built. */
+  readonly sockets: Sockets | undefined
   /** Reports whether the handler has changed a memory that no room will save. */
   readonly needsSave: boolean
 }
@@ -51,10 +56,18 @@ export class MemoryRun {
     const { type, run, memory } = this
     memory.prepareFor(run, type.saveMemory !== undefined)
     if (memory.isBuilt) this.#loan = memory.lend(run)
-    else if (run.kind === 'load' || memoryUsers.get(type)?.has(this.#handlerName)) this.#build()
+    else if (this.#buildsFirst()) this.#build()
     else return this.#attemptWithoutMemory()
     if (this.#building) void this.#building.then(() => this.#attemptAfterBuild(this.fetch))
     else this.#attemptAfterBuild(this.fetch)
+  }
+
+  #buildsFirst(): boolean {
+    const { type, run } = this
+    // Streams whose sockets are gone close before the build, which may be slow or fail. The room then loads again.
+    if (run.kind === 'load') return !run.streams?.some(stream => isInMemory(type, stream))
+    if (run.stream && !run.stream.end && isInMemory(type, run.stream)) return run.kind === 'stream_open'
+    return memoryUsers.get(type)?.has(this.#handlerName) ?? false
   }
 
   get #handlerName(): string {
@@ -103,12 +116,19 @@ export class MemoryRun {
   }
 
   #accessBy(peek: () => unknown): MemoryAccess {
-    const needsSave = () => this.#loan?.isChanged === true && !this.memory.hasRoom
+    const loan = () => this.#loan
+    const { memory } = this
     return {
       peek,
       change: () => this.#loan!.change(),
+      get isChanged() {
+        return loan()?.isChanged === true
+      },
+      get sockets() {
+        return loan()?.sockets
+      },
       get needsSave() {
-        return needsSave()
+        return this.isChanged && !memory.hasRoom
       },
     }
   }

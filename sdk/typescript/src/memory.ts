@@ -1,4 +1,6 @@
 import type { RunMessage } from './protocol.js'
+import type { QueueBudget } from './streams/socket.js'
+import { Sockets } from './streams/sockets.js'
 
 // The node may drop the results of a whole batch of runs, and then continues from the version before them.
 const maxVersions = 64
@@ -22,11 +24,19 @@ export const beforeUse = Symbol('beforeUse')
 export interface Keeper {
   /** Bounds the estimate of a memory that is being built. */
   readonly maxBytes: number
+  /** Bounds the queues of all sockets. */
+  readonly queues: QueueBudget
   /** Is called with each change of `bytes`. */
   resized(bytes: number): void
   lost(reason: LossReason): void
   /** Is called once for each value that was built, when it is no longer used. */
   free(value: unknown): void
+}
+
+/** The room that runs on a memory. */
+export interface Host {
+  /** Is called when the memory's streams need a run: a socket has output, or the sockets are gone. */
+  serveSockets(): void
 }
 
 /**
@@ -39,6 +49,8 @@ export class Memory {
   bytes = 0
   /** The value may have changes that the state lacks. */
   isUnsaved = false
+  /** The sockets that belong to the value. They are undefined while it is not built. */
+  sockets: Sockets | undefined
   #versions: string[] = []
   /** The versions for which the value was valid before its latest changes. */
   #formerVersions: string[] = []
@@ -48,7 +60,7 @@ export class Memory {
   #presumed: string | undefined
   #isBuilt = false
   #generation = 0
-  #room: object | undefined
+  #room: Host | undefined
   #isRoomStopping = false
   /** A run has found the value valid since the room began. From then on the node lets no other app change the session. */
   #isExclusive = false
@@ -74,17 +86,17 @@ export class Memory {
     return this.#versions.includes(version)
   }
 
-  attachRoom(room: object): void {
+  attachRoom(room: Host): void {
     this.#room = room
     this.#isRoomStopping = this.#isExclusive = false
   }
 
   /** Is called when the room begins its last save. */
-  stopRoom(room: object): void {
+  stopRoom(room: Host): void {
     if (this.#room === room) this.#isRoomStopping = true
   }
 
-  detachRoom(room: object): void {
+  detachRoom(room: Host): void {
     if (this.#room !== room) return
     this.#room = undefined
     this.#isExclusive = false
@@ -102,6 +114,8 @@ export class Memory {
         return this.discard('not_committed')
       if (!leadsState || !this.#isExclusive) return this.discard('state_changed')
       if (run.request !== undefined && run.request === this.#unconfirmed) return this.discard('not_committed')
+      // A stream must have no hole, so it cannot rest on a presumption.
+      if (this.#unconfirmed !== undefined) this.sockets!.loseAll()
       this.#presumed = this.#unconfirmed ?? this.#presumed
       this.#versions = [run.version]
     }
@@ -113,6 +127,7 @@ export class Memory {
   set(value: unknown, version: string, sourceLength: number): void {
     this.discard()
     this.value = value
+    this.sockets = new Sockets(this.keeper.queues, () => this.#room?.serveSockets())
     this.#versions = [version]
     this.#isBuilt = true
     this.#isExclusive = this.#room !== undefined
@@ -123,6 +138,9 @@ export class Memory {
   discard(reason?: LossReason): void {
     if (!this.#isBuilt) return
     const { value } = this
+    const hadSockets = !this.sockets!.isEmpty
+    this.sockets!.discard()
+    this.sockets = undefined
     if (reason && this.isUnsaved) this.keeper.lost(reason)
     this.value = undefined
     this.isUnsaved = this.#isBuilt = false
@@ -132,6 +150,7 @@ export class Memory {
     this.#generation++
     this.#grow(-this.bytes)
     this.keeper.free(value)
+    if (hadSockets) this.#room?.serveSockets()
   }
 
   /** Returns the value for a new user. */
@@ -147,6 +166,7 @@ export class Memory {
       value = this.use()
     const loan: Loan = {
       value,
+      sockets: this.sockets!,
       isChanged: false,
       change: () => {
         if (generation === this.#generation && !loan.isChanged) {
@@ -181,6 +201,7 @@ export class Memory {
 /** A run's use of a memory. */
 export interface Loan {
   readonly value: unknown
+  readonly sockets: Sockets
   isChanged: boolean
   /** Is called before the handler may change the value. */
   change(): void

@@ -1,6 +1,7 @@
 // The messages that a node sends; see docs/reference/app-protocol.md.
 import type { AccessMark } from './access.js'
 import { InvalidValueError } from './refusals.js'
+import type { StreamEnd } from './streams/types.js'
 
 export const subprotocol = 'baton-app.1'
 export const maxMessageBytes = 8 << 20
@@ -19,6 +20,18 @@ export interface TaskEntry {
   attempts?: number
   outputs?: number
   checkpoint?: unknown
+}
+
+export interface StreamEntry {
+  id: string
+  name: string
+  member: string
+  tab: string
+  data?: unknown
+  sent?: number
+  /** The bytes that the session holds for the client. */
+  backlog?: number
+  end?: StreamEnd
 }
 
 interface Work {
@@ -56,6 +69,10 @@ export interface RunMessage extends Work {
     | 'save'
     | 'authorize'
     | 'authorize_open'
+    | 'stream_open'
+    | 'stream_message'
+    | 'stream_end'
+    | 'stream_close'
   opener?: string
   /** The text of a JSON object. */
   claims?: string
@@ -71,6 +88,11 @@ export interface RunMessage extends Work {
   state?: Record<string, unknown>
   tasks?: TaskEntry[]
   lists?: Record<string, number>
+  /** The stream of a hook, and the format of its message unless that is JSON. */
+  stream?: StreamEntry
+  format?: 'text' | 'bytes'
+  /** The session's open streams. */
+  streams?: StreamEntry[]
   /** The number under which the node wants to learn the run's time. */
   account?: number
   isolate?: boolean

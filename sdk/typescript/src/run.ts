@@ -9,8 +9,11 @@ import { memberOf } from './members.js'
 import { type Attempt, type MemoryAccess, MemoryRun } from './memory-run.js'
 import type { Memory } from './memory.js'
 import { type Failure, inputOf, type RunMessage } from './protocol.js'
-import { describeIssues, type Issue, type Validation } from './schema.js'
+import { describeIssues, type Issue, type Schema, type Validation } from './schema.js'
 import { Draft, MigrationDraft } from './state.js'
+import type { StreamDefinition } from './streams/definition.js'
+import { messageOf } from './streams/payload.js'
+import { RunStreams } from './streams/run.js'
 import { type Effects, Transaction } from './transaction.js'
 
 /** The outcome of a handler that has returned. `reply` is a JSON text. */
@@ -56,21 +59,33 @@ function runOnState(
   const draft = run.kind === 'migrate' ? new MigrationDraft(base) : new Draft(base, run.kind !== 'query')
   const effects: Effects = {}
   const edits = type.collections.size + type.tasks.size > 0 ? new Edits(fetch) : undefined
+  const streams =
+    run.kind !== 'query' && (run.stream || type.streams.size > 0 || run.streams)
+      ? new RunStreams(type, run, draft, memory)
+      : undefined
   const fail = (thrown: unknown) => {
     draft.end()
     edits?.end()
     finish({ ok: false, thrown })
   }
+  const collect = (value: unknown) => {
+    const outcome: Success = {
+      ok: true,
+      reply: encodeForClients(value, 'the reply'),
+      changes: run.kind === 'query' ? noChanges : draft.collectChanges(),
+      effects,
+    }
+    if (streams)
+      effects.streams = streams.finish(() => Buffer.byteLength(encodeResult(0, outcome)) + (edits?.bytes ?? 0))
+    return outcome
+  }
   const succeed = (value: unknown) => {
     let outcome: Success
     try {
       edits?.checkAwaited()
-      outcome = {
-        ok: true,
-        reply: encodeForClients(value, 'the reply'),
-        changes: run.kind === 'query' ? noChanges : draft.collectChanges(),
-        effects,
-      }
+      outcome = streams?.isPostponed
+        ? { ok: true, reply: undefined, changes: noChanges, effects: { later: true } }
+        : collect(value)
     } catch (thrown) {
       return fail(thrown)
     }
@@ -81,8 +96,8 @@ function runOnState(
 
   let value: unknown
   try {
-    const tx = new Transaction(type, run, draft, effects, cancellation, edits, memory)
-    value = invoke(type, run, tx)
+    const tx = new Transaction(type, run, draft, effects, cancellation, edits, memory, streams)
+    value = invoke(type, run, tx, streams)
     if (memory && type.saveMemory)
       value = andThen(value, reply =>
         memory.needsSave && !effects.close ? andThen(type.saveMemory!(tx), () => reply) : reply,
@@ -94,7 +109,7 @@ function runOnState(
   else succeed(value)
 }
 
-function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
+function invoke(type: SessionType, run: RunMessage, tx: Tx<object>, streams: RunStreams | undefined): unknown {
   const { kind, name, key = '' } = run,
     { hooks } = type,
     input = inputOf(run)
@@ -105,15 +120,15 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
   if (kind !== 'query' && kind !== 'load' && kind !== 'migrate') type.beforeHandler?.(tx)
   switch (kind) {
     case 'call':
-      return validateAndCall(found(type.calls.get(name)), tx, input)
+      return callHandler(found(type.calls.get(name)), tx, input)
     case 'query':
-      return validateAndCall(found(type.queries.get(name)), tx, input)
+      return callHandler(found(type.queries.get(name)), tx, input)
     case 'alarm':
       return dropReply(found(type.alarms.get(name))(tx, input, { key }))
     case 'task_result':
       return dropReply(found(type.tasks.get(name)).options?.done?.(tx, taskOutcome(key, run.input, run.error)))
     case 'failure':
-      return dropReply(found(hooks.onFailure)(tx, failedWork(run, found(run.error))))
+      return dropReply(found(hooks.onFailure)(tx, failedWork(run, found(run.error), streams)))
     case 'join':
       return dropReply(found(hooks.onJoin)(tx, memberOf(run.member!)))
     case 'leave':
@@ -126,9 +141,27 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
       return undefined
     case 'save':
       return dropReply(type.saveMemory?.(tx))
+    case 'stream_open':
+    case 'stream_message':
+    case 'stream_end':
+    case 'stream_close':
+      return dropReply(invokeStreamHook(found(type.streams.get(name)), run, tx, streams!))
     default:
       throw unknownHandler(run)
   }
+}
+
+function invokeStreamHook(hooks: StreamDefinition, run: RunMessage, tx: Tx<object>, streams: RunStreams): unknown {
+  const { kind, stream } = run
+  const s = streams.own
+  if (kind === 'stream_close') return hooks.close?.(tx, s, stream!.end)
+  // The stream's memory is gone, or its socket has closed. The run then only commits that end.
+  if (!streams.isOpen(stream!)) return undefined
+  if (kind === 'stream_open')
+    return validate(hooks.argument, 'argument', inputOf(run), argument => hooks.open?.(tx, s, argument))
+  if (kind === 'stream_end') return hooks.end ? hooks.end(tx, s) : s.close()
+  if (!hooks.message) throw new AppError('bad_payload', `the stream "${run.name}" takes no messages`)
+  return validate(hooks.incoming, 'message', messageOf(run), message => hooks.message!(tx, s, message))
 }
 
 // Other libraries take the result of a migration as the new state. Ignoring it would raise the version of unconverted data.
@@ -138,9 +171,13 @@ function checkMigrated(state: object, result: unknown): void {
   if (isNewObject) throw new TypeError('migrate has returned an object: change tx.state instead, and return nothing')
 }
 
-function failedWork(run: RunMessage, error: Failure): FailedWork {
+function failedWork(run: RunMessage, error: Failure, streams: RunStreams | undefined): FailedWork {
   const { name, key = '', task, to } = run
   const work = { name, key, input: inputOf(run), error }
+  if (run.stream) {
+    const { id, member, tab, data, sent } = streams!.own
+    return { kind: 'stream', ...work, stream: { id, name, member, tab, data, sent }, end: run.stream.end! }
+  }
   if (to !== undefined) return { kind: 'message', ...work, to }
   return task
     ? { kind: 'task', ...work, outcome: taskOutcome(key, task.result, task.error) }
@@ -151,22 +188,31 @@ function taskOutcome(key = '', result: unknown, error: Failure | undefined): Tas
   return error ? { key, error } : { key, result }
 }
 
+function callHandler(handler: Handler<Tx<object>, unknown, unknown>, tx: Tx<object>, input: unknown): unknown {
+  return validate(handler.schema, 'input', input, value => handler(tx, value))
+}
+
 // Some clients cannot tell null from no input. So a schema that rejects one of the two gets the other.
-function validateAndCall(handler: Handler<Tx<object>, unknown, unknown>, tx: Tx<object>, input: unknown): unknown {
-  const schema = handler.schema?.['~standard']
-  if (!schema) return handler(tx, input)
+function validate(
+  declared: Schema | undefined,
+  subject: string,
+  input: unknown,
+  next: (value: unknown) => unknown,
+): unknown {
+  const schema = declared?.['~standard']
+  if (!schema) return next(input)
   return andThen(schema.validate(input), (first: Validation<unknown>) => {
-    if (!first.issues) return handler(tx, first.value)
-    if (input != null) throw badPayload(first.issues)
+    if (!first.issues) return next(first.value)
+    if (input != null) throw badPayload(subject, first.issues)
     return andThen(schema.validate(input === null ? undefined : null), (second: Validation<unknown>) => {
-      if (second.issues) throw badPayload(first.issues)
-      return handler(tx, second.value)
+      if (second.issues) throw badPayload(subject, first.issues)
+      return next(second.value)
     })
   })
 }
 
-function badPayload(issues: readonly Issue[]): AppError {
-  return new AppError('bad_payload', describeIssues('input', issues), { permanent: true })
+function badPayload(subject: string, issues: readonly Issue[]): AppError {
+  return new AppError('bad_payload', describeIssues(subject, issues), { permanent: true })
 }
 
 export function unknownHandler(work: { session: string; name: string }): Error {
@@ -203,6 +249,8 @@ export function encodeResult(id: number, { reply, changes, effects }: Success): 
   if (effects.tasks) text += `,"tasks":[${effects.tasks}]`
   if (effects.messages) text += `,"messages":[${effects.messages}]`
   if (effects.signals) text += `,"signals":[${effects.signals}]`
+  if (effects.streams?.length) text += `,"streams":[${effects.streams}]`
+  if (effects.later) text += ',"later":true'
   if (effects.advance) text += ',"advance":true'
   if (effects.expel) text += `,"expel":[${effects.expel}]`
   if (effects.close) text += ',"close":true'

@@ -25,6 +25,8 @@ import { InvalidValueError, LimitError } from './refusals.js'
 import { parse } from './schema.js'
 import { encodeSignal, maxSignals } from './signals.js'
 import type { Draft } from './state.js'
+import type { RunStreams } from './streams/run.js'
+import type { Stream } from './streams/types.js'
 
 /** The effects of a run other than changes of state. The lists hold JSON texts, as `result` carries them. */
 export interface Effects {
@@ -34,10 +36,16 @@ export interface Effects {
   tasks?: string[]
   messages?: string[]
   signals?: string[]
+  streams?: string[]
   expel?: string[]
   close?: true
   advance?: true
+  /** The node is to drop the result, and to run the hook again. */
+  later?: true
 }
+
+/** The kinds of runs that a client causes. */
+const kindsWithCaller = new Set(['call', 'query', 'stream_open', 'stream_message', 'stream_end'])
 
 /** The `tx` of a handler. It encodes values at once, so later changes to them have no effect. */
 export class Transaction implements TxMembers<object> {
@@ -48,6 +56,7 @@ export class Transaction implements TxMembers<object> {
   readonly #cancellation: Cancellation
   readonly #channel: Channel | undefined
   readonly #memory: MemoryAccess | undefined
+  readonly #streams: RunStreams | undefined
   #state: object | undefined
   #members: readonly Member[] | undefined
   #tasks: readonly TaskEntry[] | undefined // includes this run's starts and cancellations
@@ -60,8 +69,10 @@ export class Transaction implements TxMembers<object> {
     cancellation: Cancellation,
     edits: Edits | undefined,
     memory?: MemoryAccess,
+    streams?: RunStreams,
   ) {
     this.#memory = memory
+    this.#streams = streams
     this.#type = type
     this.#run = run
     this.#draft = draft
@@ -108,7 +119,7 @@ export class Transaction implements TxMembers<object> {
 
   get member(): Caller | undefined {
     const { kind, member, tab = '' } = this.#run
-    return member && (kind === 'call' || kind === 'query') ? { ...memberOf(member), tab } : undefined
+    return member && kindsWithCaller.has(kind) ? { ...memberOf(member), tab } : undefined
   }
 
   push(topic: string, value?: unknown): void {
@@ -130,6 +141,7 @@ export class Transaction implements TxMembers<object> {
 
   get memory(): unknown {
     const value = this.peekMemory()
+    this.#streams?.checkNotPostponed()
     if (this.#run.kind !== 'save') this.#memory!.change()
     return value
   }
@@ -209,6 +221,16 @@ export class Transaction implements TxMembers<object> {
     const running = this.#findTask(name, key)
     this.#tasks = this.#tasks?.filter(entry => entry !== running)
     return running !== undefined
+  }
+
+  stream(id: string): Stream | undefined {
+    this.#checkWritable()
+    return this.#streams?.find(id)
+  }
+
+  get streams(): readonly Stream[] {
+    this.#checkWritable()
+    return this.#streams?.list() ?? []
   }
 
   expel(user: string | Member): void {

@@ -4,6 +4,7 @@ import type { Tx } from './context.js'
 import { beforeHandler, type DeclaredBy, type Definition, type Or } from './define.js'
 import { type Collection, defineSession, type Schema, type SessionType, shape } from './index.js'
 import type { Parsed, Schemas } from './schema.js'
+import type { StreamTypes } from './streams/definition.js'
 import { runOnChange } from './yjs/changes.js'
 import { compact } from './yjs/compaction.js'
 import { edit } from './yjs/edits.js'
@@ -54,9 +55,29 @@ export function defineYDoc<
   Calls = {},
   Queries = {},
   Signals extends Schemas = {},
+  StreamNames extends string = never,
+  StreamOptions = {},
+  Streams = {},
 >(
-  options?: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Schema<any>, YMemory> &
-    YDocOptions<Tx<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, YMemory>>>,
+  options?: Definition<
+    S,
+    C,
+    Topics,
+    Inputs,
+    Alarms,
+    Tasks,
+    Calls,
+    Queries,
+    Signals,
+    Schema<any>,
+    YMemory,
+    StreamNames,
+    StreamOptions,
+    Streams
+  > &
+    YDocOptions<
+      Tx<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, YMemory, StreamNames, StreamOptions>>
+    >,
 ): SessionType<{
   state: S
   collections: C
@@ -67,6 +88,7 @@ export function defineYDoc<
   signals: Signals
   presence: unknown
   memory: YMemory
+  streams: StreamTypes<Streams>
 }>
 export function defineYDoc({
   maxBytes = documentBytesMax,

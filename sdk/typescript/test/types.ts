@@ -1,5 +1,18 @@
 // Type tests: this file is compiled, and never runs.
-import { call, defineSession, list, map, type Member, query, relay, serve, shape, task, type Tx } from 'baton-sdk'
+import {
+  call,
+  defineSession,
+  list,
+  map,
+  type Member,
+  query,
+  relay,
+  serve,
+  shape,
+  type StreamSocket,
+  task,
+  type Tx,
+} from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
 import { usePresence, useQuery } from 'baton-sdk/react'
 import { testCluster, testSession } from 'baton-sdk/testing'
@@ -338,3 +351,111 @@ useQuery(boardHandle, 'letter')
 // @ts-expect-error: not a query
 useQuery(boardHandle, 'titel')
 expectType<number>()(usePresence(boardHandle)[0]!.value.x)
+
+// Streams
+const talks = defineSession({
+  state: { billed: 0 },
+  memory: () => new Set<StreamSocket>(),
+  inputs: { write: shape<string>() },
+  streams: {
+    talk: {
+      argument: Item,
+      incoming: z.string(),
+      outgoing: shape<{ word: string }>(),
+      data: shape<{ words: number }>(),
+      open(tx, s, item) {
+        expectType<Item>()(item)
+        s.data = { words: 0 }
+        tx.startTask('write', s.id)
+        // @ts-expect-error: only the hook message can wait
+        s.later()
+        // @ts-expect-error: not inMemory
+        s.socket
+      },
+      message(tx, s, word) {
+        expectType<string>()(word)
+        expectType<number>()(s.data.words + tx.state.billed)
+        s.send({ word })
+        // @ts-expect-error: not an outgoing message
+        s.send(word)
+        s.later()
+      },
+      close(tx, s, end) {
+        if (end.reason !== 'lost') tx.state.billed += s.sent
+        // @ts-expect-error: the stream has closed
+        s.send({ word: '' })
+      },
+    },
+    plain: {
+      open(tx, s, from: number) {
+        expectType<number>()(tx.state.billed)
+        s.data = from
+      },
+      message: (_, s, bytes: Uint8Array) => s.send(bytes),
+    },
+    library: { inMemory: true, open: (tx, s) => tx.memory.add(s.socket), close: (tx, s) => tx.memory.delete(s.socket) },
+  },
+  calls: {
+    announce: call((tx, id: string) => {
+      const s = tx.stream(id)
+      if (s?.name === 'talk') expectType<number>()(s.data.words)
+      for (const other of tx.streams) expectType<'talk' | 'plain' | 'library'>()(other.name)
+      bill(tx)
+    }),
+  },
+  tasks: {
+    write: task((t, id: string) => t.stream(id).send({ word: 'a' }, 1), {
+      done: (tx, { key, error }) => error && tx.stream(key)?.fail(error),
+    }),
+  },
+  onFailure(tx, failure) {
+    if (failure.kind === 'stream') tx.state.billed += failure.stream.sent
+  },
+})
+
+function bill(tx: Tx<{ billed: number }>): void {
+  for (const s of tx.streams) tx.state.billed += s.sent
+}
+
+declare const streamTypes: typeof talks.types.streams
+expectType<z.input<typeof Item>>()(streamTypes.talk.argument)
+expectType<string>()(streamTypes.talk.input)
+expectType<{ word: string }>()(streamTypes.talk.output)
+expectType<number>()(streamTypes.plain.argument)
+expectType<Uint8Array>()(streamTypes.plain.input)
+expectType<void>()(streamTypes.library.argument)
+
+// Streams that have only hooks.
+const echoes = defineSession({
+  state: { count: 0 },
+  streams: { echo: { message: (tx, s, text: string) => s.send(`${expectType<number>()(tx.state.count)} ${text}`) } },
+  calls: { all: tx => tx.streams.map(s => s.name) },
+})
+expectType<string>()(echoes.types.streams.echo.input)
+
+defineSession({
+  streams: { count: { outgoing: shape<number>() } },
+  tasks: {
+    write: task(async t => {
+      // @ts-expect-error: not an outgoing message
+      await t.stream(t.key).send('one', 1)
+      // @ts-expect-error: the checkpoint is missing
+      await t.stream(t.key).send(1)
+    }),
+  },
+})
+
+async function talk() {
+  const session = connect().session<typeof talks>('talks:1')
+  const s = session.stream('talk', { sku: 'tea' })
+  await s.send('hello')
+  // @ts-expect-error: not an incoming message
+  await s.send(1)
+  for await (const message of s) expectType<{ word: string }>()(message)
+  // @ts-expect-error: the argument is missing
+  session.stream('plain')
+  // @ts-expect-error: no such stream
+  session.stream('other')
+  session.webSocket('library')
+}
+void talk

@@ -60,7 +60,7 @@ export type DocView = View<typeof state, typeof collections>
 export type DocTx = Tx<
   typeof state,
   typeof collections,
-  { topics: any; alarms: any; tasks: any; signals: any; memory: Replica }
+  { topics: any; alarms: any; tasks: any; signals: any; streams: any; memory: Replica }
 >
 type Items = Pick<DocView, 'yPieces' | 'yTail'>
 

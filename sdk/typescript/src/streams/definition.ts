@@ -1,0 +1,99 @@
+// The field `streams` of a session type.
+import { checkName } from '../protocol.js'
+import { type Accepted, isSchema, type Parsed, type Schema } from '../schema.js'
+import type { HasSocket, Postponable, Stream, StreamEnd, StreamInfo } from './types.js'
+
+/** The parts of a stream's definition that are data. Without a schema, the type of a value is that of the hook's parameter. */
+export interface StreamOptions {
+  /** A schema or a `shape` for the argument. An argument that the schema rejects fails with `bad_payload`. */
+  argument?: Schema<any, any>
+  /** A schema or a `shape` for the client's messages. A message that the schema rejects closes the stream with `bad_payload`. */
+  incoming?: Schema<any, any>
+  /** The `shape` of the messages for the client. Nothing checks them at run time. */
+  outgoing?: Schema<any, any>
+  /** The `shape` of `s.data`. Nothing checks it at run time. */
+  data?: Schema<any, any>
+  /** Gives the stream a `socket` that the session's memory can keep. The stream closes as `lost` when that memory is dropped. */
+  inMemory?: true
+}
+
+/** The hooks of a stream. Each is a handler, and takes effect once and in order. */
+export interface StreamHooks<Context, Options = {}, Name extends string = string> {
+  /** Runs when a client opens the stream. If it throws, the stream is refused, and `close` does not run. */
+  open?: (tx: Context, s: StreamOf<Options, Name>, argument: ValueOf<Options, 'argument'>) => unknown
+  /** Runs for each message of the client. If it throws, the stream closes with that error, and later messages never run. */
+  message?: (tx: Context, s: StreamOf<Options, Name> & Postponable, message: ValueOf<Options, 'incoming'>) => unknown
+  /** Runs when the client has ended its messages. The default closes the stream. */
+  end?: (tx: Context, s: StreamOf<Options, Name>) => unknown
+  /** Runs after the stream has closed, for whatever reason. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
+  close?: (tx: Context, s: StreamInfo<ValueOf<Options, 'data'>, Name> & SocketOf<Options>, end: StreamEnd) => unknown
+}
+
+type ValueOf<Options, Part> = Part extends keyof Options ? Parsed<Options[Part]> : any
+type SocketOf<Options> = 'inMemory' extends keyof Options ? HasSocket : unknown
+type OptionsOf<All, Name> = Name extends keyof All ? All[Name] : {}
+type StreamOf<Options, Name extends string> = Stream<ValueOf<Options, 'outgoing'>, ValueOf<Options, 'data'>, Name> &
+  SocketOf<Options>
+
+/**
+ * The type of the field `streams`. The compiler infers `Names` and `Options` before it has looked at any hook, so they can give
+ * the hooks their types.
+ */
+export type StreamDefinitions<Context, Names extends string, Options> = {
+  [Name in keyof Options]: { [Part in keyof Options[Name]]: Options[Name][Part] }
+} & { [Name in Names]: StreamOptions & StreamHooks<Context, NoInfer<OptionsOf<Options, Name>>, Name> }
+
+/** The type of each stream in a transaction, by name. */
+export type OpenStreams<Names extends string, Options> = { [Name in Names]: StreamOf<OptionsOf<Options, Name>, Name> }
+
+type InputOf<Definition, Part, Hook> = Part extends keyof Definition
+  ? Accepted<Definition[Part]>
+  : Hook extends keyof Definition
+    ? Definition[Hook] extends (tx: any, s: any, ...input: infer Input) => any
+      ? Input extends []
+        ? void
+        : Input[0]
+      : unknown
+    : void
+
+/** What the clients of streams pass and get, by name. `input` goes to the session, and `output` to the client. */
+export type StreamTypes<Definitions> = {
+  [Name in keyof Definitions]: {
+    argument: InputOf<Definitions[Name], 'argument', 'open'>
+    input: InputOf<Definitions[Name], 'incoming', 'message'>
+    output: ValueOf<Definitions[Name], 'outgoing'>
+  }
+}
+
+/** A stream's definition at run time. */
+export type StreamDefinition = StreamOptions & { [Hook in keyof StreamHooks<any>]?: (...args: any[]) => unknown }
+
+const hookNames = ['open', 'message', 'end', 'close']
+const schemaNames = ['argument', 'incoming', 'outgoing', 'data']
+
+/** Checks the field `streams`. It throws a TypeError for an invalid name or part. */
+export function indexStreams(
+  streams: Record<string, StreamDefinition> = {},
+  hasMemory: boolean,
+): Map<string, StreamDefinition> {
+  for (const [name, definition] of Object.entries(streams)) {
+    checkName('stream', name)
+    if (typeof definition !== 'object' || definition === null)
+      throw new TypeError(`the stream "${name}" is not an object with the hooks ${hookNames.join(', ')}`)
+    for (const [part, value] of Object.entries(definition)) if (value !== undefined) checkPart(name, part, value)
+    if (definition.inMemory && !hasMemory)
+      throw new TypeError(`the stream "${name}" has inMemory, so the session type needs memory`)
+  }
+  return new Map(Object.entries(streams))
+}
+
+function checkPart(stream: string, part: string, value: unknown): void {
+  const subject = `${part} of the stream "${stream}"`
+  if (hookNames.includes(part)) {
+    if (typeof value !== 'function') throw new TypeError(`${subject} is not a function`)
+  } else if (schemaNames.includes(part)) {
+    if (!isSchema(value)) throw new TypeError(`${subject} is neither a Standard Schema nor a result of shape()`)
+  } else if (part !== 'inMemory') {
+    throw new TypeError(`${subject} is unknown: use ${[...hookNames, ...schemaNames].join(', ')} or inMemory`)
+  }
+}

@@ -1,0 +1,117 @@
+// The field `streams` of a result.
+import { AppError, toFailure } from '../errors.js'
+import { withMember } from '../json.js'
+import type { Failure } from '../protocol.js'
+import { InvalidValueError, LimitError } from '../refusals.js'
+import { encodePayload, type Payload } from './payload.js'
+
+/** The node takes 4,096 operations. Each of a session's 128 streams may need one for its data and one for its end. */
+export const maxSends = 4096 - 2 * 128
+/** The limits of a handler's messages: with equal payloads counted once, and counted for each stream. */
+const maxDistinctBytes = 3 << 20
+export const maxExpandedBytes = 16 << 20
+const maxDataBytes = 4 << 10
+const maxTextBytes = 256
+
+/** The fields of the operation `close`. */
+export interface Closing {
+  status?: number | undefined
+  text?: string | undefined
+  error?: Failure
+  lost?: true
+}
+
+/** Returns a clean end. It throws for arguments that a WebSocket could not carry (RFC 6455, section 7.4). */
+export function cleanClosing(status: number | undefined, text: string | undefined): Closing {
+  const isIn = (first: number, last: number) => Number.isInteger(status) && first <= status! && status! <= last
+  if (status !== undefined && !isIn(1000, 1003) && !isIn(1007, 1014) && !isIn(3000, 4999))
+    throw new InvalidValueError(`invalid status ${status}: use 1000 to 1003, 1007 to 1014, or 3000 to 4999`)
+  if (text !== undefined && typeof text !== 'string') throw new InvalidValueError('the text of close is not a string')
+  if (text && Buffer.byteLength(text) > maxTextBytes)
+    throw new LimitError(`the text of close exceeds ${maxTextBytes} bytes`)
+  return { status, text: text || undefined }
+}
+
+/** Returns an end with an Error, or with the `error` of a task's outcome. */
+export function failedClosing(error: Error | Failure): Closing {
+  if (!(error instanceof Error) && typeof error?.code !== 'string')
+    throw new InvalidValueError("fail needs an Error, such as new AppError('sold_out')")
+  const { code, message } = toFailure(error instanceof Error ? error : new AppError(error.code, error.message), true)
+  return { error: { code, message } }
+}
+
+/** The operations of one run on streams. Equal payloads are encoded once. */
+export class Operations {
+  /** The number of sends so far. */
+  sends = 0
+  /** The length of the distinct payloads in the result, in bytes of JSON. */
+  encodedBytes = 0
+  /** The size of the payloads, counted for each send. */
+  expandedBytes = 0
+  #distinctBytes = 0
+  readonly #list: string[] = []
+  /** The index of the first send of each payload. */
+  readonly #indexes: Record<Payload['field'], Map<string, number>> = {
+    value: new Map(),
+    text: new Map(),
+    bytes: new Map(),
+  }
+  readonly #closings = new Map<string, Closing>()
+
+  get count(): number {
+    return this.#list.length + this.#closings.size
+  }
+
+  /** Reports whether the payload was sent before, so that another send adds no `encodedBytes`. */
+  has({ field, content }: Payload): boolean {
+    return this.#indexes[field].has(content)
+  }
+
+  /** Throws a RangeError, and adds nothing, if the run would exceed a limit. */
+  send(id: string, payload: Payload, part?: 'more' | 'last'): void {
+    const indexes = this.#indexes[payload.field]
+    const same = indexes.get(payload.content)
+    if (this.sends === maxSends)
+      throw new LimitError(`a handler sends at most ${maxSends} messages on streams: join them, or send from a task`)
+    if (same === undefined && this.#distinctBytes + payload.bytes > maxDistinctBytes)
+      throw new LimitError("a handler's messages on streams have at most 3 MiB: send the rest from a task or an alarm")
+    if (this.expandedBytes + payload.bytes > maxExpandedBytes)
+      throw new LimitError(
+        "a handler's messages have at most 16 MiB, counted for each stream: send them to fewer streams",
+      )
+    let member = `"same":${same}`
+    if (same === undefined) {
+      member = encodePayload(payload)
+      indexes.set(payload.content, this.#list.length)
+      this.#distinctBytes += payload.bytes
+      this.encodedBytes += Buffer.byteLength(member)
+    }
+    this.sends++
+    this.expandedBytes += payload.bytes
+    this.#list.push(`{"op":"send","id":${JSON.stringify(id)},${member}${part ? `,"part":"${part}"` : ''}}`)
+  }
+
+  /** `json` is undefined to remove the data. */
+  setData(id: string, json: string | undefined): void {
+    if (json !== undefined && Buffer.byteLength(json) > maxDataBytes)
+      throw new LimitError(`the data of a stream exceeds ${maxDataBytes} bytes: keep the rest in the state or a map`)
+    this.#list.push(withMember({ op: 'data', id }, 'value', json))
+  }
+
+  /** The first closing of a stream counts. */
+  close(id: string, closing: Closing): void {
+    if (!this.isClosed(id)) this.#closings.set(id, closing)
+  }
+
+  isClosed(id: string): boolean {
+    return this.#closings.has(id)
+  }
+
+  /** Returns the operations as JSON texts. The closings come last, because all others need an open stream. */
+  encode(): string[] {
+    return [
+      ...this.#list,
+      ...[...this.#closings].map(([id, closing]) => JSON.stringify({ op: 'close', id, ...closing })),
+    ]
+  }
+}

@@ -1,0 +1,52 @@
+// The messages of streams, and their form in the app protocol.
+import { isBinary } from '../client/values.js'
+import { encodeForClients } from '../json.js'
+import type { RunMessage } from '../protocol.js'
+import { InvalidValueError } from '../refusals.js'
+
+/** A message, or a part of one. */
+export interface Payload {
+  /** The field of the app protocol that carries it. */
+  readonly field: 'value' | 'text' | 'bytes'
+  /** A JSON text, the text itself, or base64. */
+  readonly content: string
+  /** The size that the client gets. */
+  readonly bytes: number
+}
+
+/** Encodes a message. It throws a TypeError unless the client would get the same value. */
+export function toPayload(message: unknown): Payload {
+  if (isBinary(message)) return bytesPayload(toBuffer(message))
+  if (typeof message === 'string') {
+    if (/\p{Surrogate}/u.test(message))
+      throw new InvalidValueError('the message has half of a surrogate pair: send valid Unicode, or bytes')
+    return textPayload(message)
+  }
+  const json = encodeForClients(message, 'the message')
+  if (json === undefined) throw new InvalidValueError('the message is undefined: send null instead')
+  return { field: 'value', content: json, bytes: Buffer.byteLength(json) }
+}
+
+export function textPayload(text: string): Payload {
+  return { field: 'text', content: text, bytes: Buffer.byteLength(text) }
+}
+
+export function bytesPayload(bytes: Buffer): Payload {
+  return { field: 'bytes', content: bytes.toString('base64'), bytes: bytes.length }
+}
+
+/** Returns a view of the same memory. */
+export function toBuffer(bytes: ArrayBufferLike | ArrayBufferView): Buffer {
+  return ArrayBuffer.isView(bytes) ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength) : Buffer.from(bytes)
+}
+
+/** Returns the JSON member that carries a payload, such as `"text":"hello"`. */
+export function encodePayload({ field, content }: Payload): string {
+  return `"${field}":${field === 'value' ? content : JSON.stringify(content)}`
+}
+
+/** Returns the client's message in a run of the hook `message`. */
+export function messageOf({ format, input }: RunMessage): unknown {
+  // The copy has an ArrayBuffer of its own, whereas a small Buffer shares one with other data.
+  return format === 'bytes' ? new Uint8Array(Buffer.from((input ?? '') as string, 'base64')) : (input ?? null)
+}

@@ -1,0 +1,215 @@
+// The streams of a session as one run sees them.
+import type { Member } from '../context.js'
+import type { SessionType } from '../define.js'
+import { AppError } from '../errors.js'
+import { decode, encode, encodeParsed } from '../json.js'
+import { memberOf } from '../members.js'
+import type { MemoryAccess } from '../memory-run.js'
+import type { RunMessage, StreamEntry } from '../protocol.js'
+import { InvalidValueError } from '../refusals.js'
+import type { Draft } from '../state.js'
+import { cleanClosing, type Closing, failedClosing, Operations } from './operations.js'
+import { toPayload } from './payload.js'
+import { memoryLost, type Socket } from './socket.js'
+import type { HasSocket, Postponable, Stream, StreamSocket } from './types.js'
+
+/** Reports whether a stream's messages go through a socket in the session's memory. */
+export function isInMemory(type: SessionType, stream: StreamEntry): boolean {
+  return type.streams.get(stream.name)?.inMemory === true
+}
+
+/** Gives a handler its streams, and collects their operations. */
+export class RunStreams {
+  readonly operations = new Operations()
+  /** The hook `message` has called `later`. */
+  isPostponed = false
+  readonly #open = new Map<string, StreamEntry>()
+  readonly #handles = new Map<string, StreamHandle>()
+
+  /** Closes the streams whose socket is gone. `memory` is undefined if the run has none. */
+  constructor(
+    private readonly type: SessionType,
+    private readonly run: RunMessage,
+    private readonly draft: Draft,
+    private readonly memory: MemoryAccess | undefined,
+  ) {
+    for (const entry of run.streams ?? []) this.#open.set(entry.id, entry)
+    if (run.stream && !run.stream.end) this.#open.set(run.stream.id, run.stream)
+    const sockets = memory?.sockets
+    sockets?.closeOthers(this.#open)
+    for (const entry of this.#open.values()) {
+      if (isInMemory(type, entry) && !sockets?.get(entry.id) && !this.#opens(entry))
+        this.operations.close(entry.id, memoryLost)
+    }
+  }
+
+  /** Returns the stream of a hook, or of a close hook that has failed. */
+  get own(): StreamHandle {
+    return this.#handleOf(this.run.stream!)
+  }
+
+  find(id: string): StreamHandle | undefined {
+    const entry = this.#open.get(id)
+    return entry && this.isOpen(entry) ? this.#handleOf(entry) : undefined
+  }
+
+  list(): StreamHandle[] {
+    return [...this.#open.keys()].flatMap(id => this.find(id) ?? [])
+  }
+
+  isOpen({ id }: StreamEntry): boolean {
+    const socket = this.peekSocket(id)
+    return this.#open.has(id) && !this.operations.isClosed(id) && (socket?.readyState ?? 1) === 1
+  }
+
+  checkRunning(): void {
+    this.draft.checkOpen()
+  }
+
+  peekSocket(id: string): Socket | undefined {
+    return this.memory?.sockets?.get(id)
+  }
+
+  /** Returns the socket of an open stream for a change, or undefined if the stream has no `inMemory`. */
+  takeSocket(entry: StreamEntry): Socket | undefined {
+    if (!isInMemory(this.type, entry)) return undefined
+    this.checkRunning()
+    this.memory!.peek()
+    this.checkNotPostponed()
+    this.memory!.change()
+    return this.peekSocket(entry.id) ?? this.memory!.sockets!.add(entry.id)
+  }
+
+  postpone(id: string): void {
+    this.checkRunning()
+    if (this.run.kind !== 'stream_message' || this.run.stream!.id !== id)
+      throw new InvalidValueError('only the hook message can call later, and only for its own stream')
+    if (this.memory?.isChanged)
+      throw new InvalidValueError('later cannot take back a use of tx.memory: decide first, with tx.peekMemory()')
+    this.isPostponed = true
+  }
+
+  /** Is called before a change of the memory. */
+  checkNotPostponed(): void {
+    if (this.isPostponed) throw new InvalidValueError('the memory cannot change after later: return from the hook')
+  }
+
+  /** Returns the operations of a handler that has succeeded. `usedBytes` returns the size of the rest of its result. */
+  finish(usedBytes: () => number): string[] {
+    const { memory, run } = this
+    for (const [id, handle] of this.#handles) if (this.#open.has(id)) handle.saveData()
+    if (run.kind === 'stream_open') this.takeSocket(run.stream!)
+    const sockets = memory?.sockets
+    if (run.stream?.end) sockets?.delete(run.stream.id)
+    // A handler that has left the memory alone takes no parts. Otherwise a refusal of its result would cost the memory.
+    if (sockets?.delayMs !== undefined && (memory!.isChanged || run.kind === 'load' || run.kind === 'save')) {
+      const before = this.operations.count
+      sockets.drain(this.#open, this.operations, usedBytes())
+      if (this.operations.count > before) memory!.change()
+    }
+    return this.operations.encode()
+  }
+
+  #opens(entry: StreamEntry): boolean {
+    return this.run.kind === 'stream_open' && entry === this.run.stream
+  }
+
+  #handleOf(entry: StreamEntry): StreamHandle {
+    const handle = this.#handles.get(entry.id) ?? new StreamHandle(this, entry, isInMemory(this.type, entry))
+    this.#handles.set(entry.id, handle)
+    return handle
+  }
+}
+
+/** The socket of a stream that the memory has never had. */
+const closedSocket: StreamSocket = Object.freeze({ readyState: 3, bufferedAmount: 0, send() {}, close() {} })
+
+/** A run's copy of a stream's data, and the JSON from which it was made. */
+interface DataCopy {
+  value: unknown
+  stored: string | undefined
+}
+
+/** The `s` of a hook, and the result of `tx.stream`. */
+class StreamHandle implements Stream, Postponable, HasSocket {
+  readonly id: string
+  readonly name: string
+  readonly member: Member
+  readonly tab: string
+  readonly #streams: RunStreams
+  readonly #entry: StreamEntry
+  readonly #isInMemory: boolean
+  /** Is set once the handler has used `data`. */
+  #data: DataCopy | undefined
+  #sends = 0
+
+  constructor(streams: RunStreams, entry: StreamEntry, isInMemory: boolean) {
+    this.id = entry.id
+    this.name = entry.name
+    this.member = memberOf(entry.member)
+    this.tab = entry.tab
+    this.#streams = streams
+    this.#entry = entry
+    this.#isInMemory = isInMemory
+  }
+
+  get data(): any {
+    return this.#useData().value
+  }
+
+  set data(value: unknown) {
+    this.#streams.checkRunning()
+    this.#useData().value = value
+  }
+
+  get sent(): number {
+    return Number(this.#entry.sent ?? 0) + this.#sends + (this.#streams.peekSocket(this.id)?.messages ?? 0)
+  }
+
+  get socket(): StreamSocket {
+    if (!this.#isInMemory) throw new InvalidValueError(`the stream "${this.name}" has no socket: add inMemory: true`)
+    if (this.#streams.isOpen(this.#entry)) return this.#streams.takeSocket(this.#entry)!
+    return this.#streams.peekSocket(this.id) ?? closedSocket
+  }
+
+  send(message: unknown): void {
+    this.#streams.checkRunning()
+    if (!this.#streams.isOpen(this.#entry)) throw new AppError('stream_ended', 'the stream has closed')
+    if (this.#isInMemory) return this.#streams.takeSocket(this.#entry)!.sendMessage(message)
+    this.#streams.operations.send(this.id, toPayload(message))
+    this.#sends++
+  }
+
+  close(status?: number, text?: string): void {
+    this.#closeWith(cleanClosing(status, text))
+  }
+
+  fail(error: Parameters<Stream['fail']>[0]): void {
+    this.#closeWith(failedClosing(error))
+  }
+
+  later(): void {
+    this.#streams.postpone(this.id)
+  }
+
+  /** Adds the operation `data` if the handler has changed the data. */
+  saveData(): void {
+    if (!this.#data) return
+    const json = encode(this.#data.value, "the stream's data")
+    if (json !== this.#data.stored) this.#streams.operations.setData(this.id, json)
+  }
+
+  // A run may be repeated after its memory is built, so it works on a copy.
+  #useData(): DataCopy {
+    if (this.#data) return this.#data
+    const stored = this.#entry.data === undefined ? undefined : encodeParsed(this.#entry.data)
+    return (this.#data = { value: decode(stored), stored })
+  }
+
+  #closeWith(closing: Closing): void {
+    this.#streams.checkRunning()
+    if (!this.#streams.isOpen(this.#entry)) return
+    if (this.#isInMemory) this.#streams.takeSocket(this.#entry)!.closeWith(closing)
+    else this.#streams.operations.close(this.id, closing)
+  }
+}

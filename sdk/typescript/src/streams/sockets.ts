@@ -1,0 +1,126 @@
+// The sockets of a memory: streams on which a library sends outside handlers.
+//
+// What a library sends reflects the memory, so it must not reach the client unless the memory lasts, or the stream closes. Three
+// rules ensure that:
+//
+// 1. Only a run that succeeds takes parts from the queues, and that counts as a change of the memory. If the node drops the result,
+//    the memory is discarded like after any other change, and its sockets with it.
+// 2. Each run closes the streams whose socket the memory lacks as lost, in the same commit as its own effects.
+// 3. The room requests a run whenever a queue has output, or the memory is discarded.
+import type { StreamEntry } from '../protocol.js'
+import { maxExpandedBytes, maxSends, type Operations } from './operations.js'
+import { encodePayload } from './payload.js'
+import { memoryLost, type QueueBudget, Socket } from './socket.js'
+
+/** A run takes parts until its result has this size. That leaves a margin below the 3 MiB of a handler. */
+const resultBytes = 2 << 20
+/** A stream gets no part while its backlog is above this, and at most so much in one run. */
+const backlogHigh = 1 << 20
+/** The node closes a stream if all backlogs exceed 64 MiB. So with many streams, `backlogHigh` is a share of this. */
+const sessionBacklogHigh = 16 << 20
+/** What a part adds to a backlog beside its payload, at most. */
+const partOverheadBytes = 128
+/** The bounds of the delay after which a stream that is held back is tried again. */
+const minDelayMs = 5
+const maxDelayMs = 1000
+
+/** The sockets of one value of a memory, by the id of their stream. */
+export class Sockets {
+  readonly #all = new Map<string, Socket>()
+  /** The sockets that wait for their client, each with the delay before the next try. */
+  readonly #held = new Map<Socket, number>()
+  #isDiscarded = false
+
+  /** `onOutput` is called whenever `delayMs` may have fallen. */
+  constructor(
+    private readonly budget: QueueBudget,
+    private readonly onOutput: () => void,
+  ) {}
+
+  get isEmpty(): boolean {
+    return this.#all.size === 0
+  }
+
+  /** How soon a run should take parts, or undefined if there is nothing to commit. */
+  get delayMs(): number | undefined {
+    let least: number | undefined
+    for (const socket of this.#all.values()) {
+      const delay = socket.nextPart ? (this.#held.get(socket) ?? 0) : socket.closing ? 0 : undefined
+      if (delay !== undefined) least = Math.min(delay, least ?? delay)
+    }
+    return least
+  }
+
+  get(id: string): Socket | undefined {
+    return this.#all.get(id)
+  }
+
+  /** Adds the socket of a stream that opens. */
+  add(id: string): Socket {
+    const socket = new Socket(this.budget, () => {
+      if (!this.#held.has(socket) || !socket.nextPart) this.onOutput()
+    })
+    if (this.#isDiscarded) socket.markClosed()
+    else this.#all.set(id, socket)
+    return socket
+  }
+
+  /** Forgets a socket after its close hook. */
+  delete(id: string): void {
+    this.#all.delete(id)
+  }
+
+  /** Marks the sockets as closed whose streams are not among the open ones. */
+  closeOthers(openStreams: ReadonlyMap<string, unknown>): void {
+    for (const [id, socket] of this.#all) if (!openStreams.has(id)) this.#markClosed(socket)
+  }
+
+  /** Has all streams closed as lost. It is called if parts that a run has taken may not have been committed. */
+  loseAll(): void {
+    for (const socket of this.#all.values()) socket.abort(memoryLost)
+  }
+
+  discard(): void {
+    this.#isDiscarded = true
+    for (const socket of this.#all.values()) this.#markClosed(socket)
+    this.#all.clear()
+  }
+
+  /** Moves what fits from the queues into a run's operations. `usedBytes` is the size of the rest of the run's result. */
+  drain(openStreams: ReadonlyMap<string, StreamEntry>, operations: Operations, usedBytes: number): void {
+    const high = Math.min(backlogHigh, sessionBacklogHigh / openStreams.size)
+    // Short queues go first, so that one long message delays no other stream.
+    for (const [id, socket] of [...this.#all].sort(([, a], [, b]) => a.cost - b.cost)) {
+      const backlog = openStreams.get(id)?.backlog ?? 0
+      if (socket.nextPart && backlog > high) {
+        this.#held.set(socket, Math.min(2 * (this.#held.get(socket) ?? 0) || minDelayMs, maxDelayMs))
+        continue
+      }
+      this.#held.delete(socket)
+      moveParts(id, socket, operations, high, resultBytes - usedBytes)
+      if (socket.nextPart || !socket.closing) continue
+      operations.close(id, socket.closing)
+      socket.markClosed()
+    }
+  }
+
+  #markClosed(socket: Socket): void {
+    socket.markClosed()
+    this.#held.delete(socket)
+  }
+}
+
+/** Moves parts of about `shareBytes`, as long as the encoded payloads of the run stay within `maxEncodedBytes`. */
+function moveParts(id: string, socket: Socket, operations: Operations, shareBytes: number, maxEncodedBytes: number) {
+  for (let moved = 0; socket.nextPart && moved < shareBytes; socket.shift()) {
+    const { payload, part } = socket.nextPart
+    const encodedBytes = operations.has(payload) ? 0 : Buffer.byteLength(encodePayload(payload))
+    const fits =
+      operations.sends < maxSends &&
+      operations.encodedBytes + encodedBytes <= maxEncodedBytes &&
+      operations.expandedBytes + payload.bytes <= maxExpandedBytes / 2
+    if (!fits) return
+    operations.send(id, payload, part)
+    moved += payload.bytes + partOverheadBytes
+  }
+}

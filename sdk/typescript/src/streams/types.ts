@@ -1,0 +1,88 @@
+// What handlers and tasks get of a stream.
+import type { Member } from '../context.js'
+
+/** What the session knows of a stream. */
+export interface StreamInfo<Data = any, Name extends string = string> {
+  /** Unique within the session. Keep it to find the stream in another handler or in a task. */
+  readonly id: string
+  /** The stream's key in `streams`. */
+  readonly name: Name
+  /** The member that has opened the stream. */
+  readonly member: Member
+  /** The id of that member's tab. */
+  readonly tab: string
+  /** Your data, which is undefined until you assign it. */
+  readonly data: Data
+  /** The number of messages that were sent to the client, whether or not it has read them. */
+  readonly sent: number
+}
+
+/** An open stream in a transaction. Its effects commit with the transaction. Do not use it after the handler has returned. */
+export interface Stream<Outgoing = any, Data = any, Name extends string = string> extends StreamInfo<Data, Name> {
+  /** Your data: JSON of up to 4 KiB, and undefined until you assign it. Change it in place, or assign it. */
+  data: Data
+  /**
+   * Sends a string as text, bytes as binary, and any other value as JSON. It never waits. It throws a TypeError for a value that is
+   * not JSON, a RangeError beyond the handler's 3 MiB, and an AppError `stream_ended` if this handler has closed the stream.
+   */
+  send(message: Outgoing): void
+  /**
+   * Ends the stream cleanly, after its messages. `status` is the close code for a WebSocket: 1000 to 1003, 1007 to 1014, or 3000
+   * to 4999. `text` has up to 256 bytes. A stream that is closed already stays as it is.
+   */
+  close(status?: number, text?: string): void
+  /** Ends the stream with an error, which the client gets after the messages: an AppError, another Error, or a task's `error`. */
+  fail(error: Error | { readonly code: string; readonly message: string }): void
+}
+
+/** What a stream has in its hook `message`. */
+export interface Postponable {
+  /**
+   * Drops the effects of this run, and runs the hook again for the same message after a pause. The client's later messages wait.
+   * It throws a TypeError if the hook has used `tx.memory`, whose changes cannot be dropped: decide with `tx.peekMemory()`.
+   */
+  later(): void
+}
+
+/** What a stream with `inMemory: true` has in its hooks. */
+export interface HasSocket {
+  /** The same object in all hooks of the stream. It is a part of the memory, so reading this property is a use of `tx.memory`. */
+  readonly socket: StreamSocket
+}
+
+/** Stands in for the WebSocket of a server library. Unlike the stream, it also works outside handlers, as in a timer. */
+export interface StreamSocket {
+  /** 1 while the stream is open, 2 after `close`, and 3 once the stream has closed or the memory is dropped. */
+  readonly readyState: 1 | 2 | 3
+  /** The bytes that wait in the app for their commit. */
+  readonly bufferedAmount: number
+  /** Queues text or bytes, and does nothing unless the socket is open. If more than 32 MiB wait, the stream closes with an error. */
+  send(message: string | ArrayBufferLike | ArrayBufferView): void
+  /** Ends the stream cleanly, after the queued messages. The arguments are those of `Stream.close`. */
+  close(status?: number, text?: string): void
+}
+
+/** How a stream has closed. */
+export interface StreamEnd {
+  /**
+   * `done`: a handler has closed it. `failed`: a hook has thrown, or a handler has called `fail`. `cancelled`: the client has
+   * closed it. `lost`: the client was absent for a minute, the session was restored, or the stream's memory was dropped.
+   * `too_slow`: too many messages waited for the client.
+   */
+  readonly reason: 'done' | 'failed' | 'cancelled' | 'lost' | 'too_slow'
+  /** Is present if the reason is `failed`. */
+  readonly error?: { readonly code: string; readonly message: string }
+  /** The close code and the text that the closing side has given, if any. */
+  readonly status?: number
+  readonly text?: string
+}
+
+/** A stream in a task. */
+export interface TaskStream<Outgoing = any, Checkpoint = any> {
+  /**
+   * Sends a message of up to 1,000 KiB, which commits together with the task's checkpoint. So an attempt that continues from
+   * `resume` repeats no message and skips none. It resolves when the message is queued, and waits while the client is more than
+   * 1 MiB behind. It rejects with `stream_ended` once the stream is known to have closed; that error ends the task without a retry.
+   */
+  send(message: Outgoing, checkpoint: Checkpoint): Promise<void>
+}
