@@ -332,7 +332,7 @@ func (c *conn) handleMessage(m *message) error {
 	case "usage":
 		c.turns.addUsage(m.Account, time.Duration(min(m.US, uint64(time.Hour/time.Microsecond)))*time.Microsecond)
 		return nil
-	case "started", "result", "miss", "busy", "emit", "checkpoint", "read", "signals", "mark", "call":
+	case "started", "result", "miss", "busy", "emit", "checkpoint", "send", "read", "signals", "mark", "call":
 	default:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "unexpected message of type %q", wire.Clip(m.Type, labelBytesMax))
 	}
