@@ -172,6 +172,9 @@ func (c *client) response(now time.Duration, resp *wire.Response) {
 	}
 	if resp.GetSettled() || resp.GetCode() == wire.Code_OK {
 		c.calls = slices.Delete(c.calls, i, i+1)
+		if resp.GetCode() == wire.Code_CANCELLED && c.closedOn != nil {
+			return // the client's own close has cancelled the running handler, so the call has had no effect
+		}
 		n, err := strconv.Atoi(string(resp.GetPayload()))
 		if resp.GetCode() != wire.Code_OK || err != nil {
 			c.w.t.Errorf("call %d was answered %v", resp.GetSeq(), resp)
