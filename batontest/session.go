@@ -8,14 +8,27 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/lab/memcluster"
+	"github.com/baton-cluster/baton/internal/net/memnet"
 )
 
 // Client returns a client of the cluster with the identity user; "" is anonymous. It may open any
 // session. The end of the test closes it.
 func (c *Cluster) Client(user string) *baton.Client {
 	c.t.Helper()
+	return c.dial(user).client
+}
+
+// device is a client with its own link to the network.
+type device struct {
+	client *baton.Client
+	link   *memnet.Link
+}
+
+func (c *Cluster) dial(user string) device {
+	c.t.Helper()
+	link := c.world.Network.NewLink()
 	cfg := baton.ClientConfig{
-		TLS: &tls.Config{}, Network: &c.world.Network, Clock: c.world.Clock.BubbleClock, Credentials: baton.Token(user), NoStandby: true,
+		TLS: &tls.Config{}, Network: link, Clock: c.world.Clock.BubbleClock, Credentials: baton.Token(user), NoStandby: true,
 		RequestTimeout: time.Minute, // above the handlers' time limit, so that a test sees the server's error
 	}
 	for i := range nodeCount {
@@ -24,14 +37,15 @@ func (c *Cluster) Client(user string) *baton.Client {
 	client, err := baton.Dial(c.t.Context(), cfg)
 	c.must("connect", err)
 	c.t.Cleanup(func() { _ = client.Close() })
-	return client
+	return device{client, link}
 }
 
 // Session is a client's session that records its pushes. Typed methods take it as their
 // [baton.Caller].
 type Session struct {
 	*baton.Session
-	c *Cluster
+	c      *Cluster
+	device device
 
 	mu     sync.Mutex
 	pushes []baton.Push
@@ -40,20 +54,22 @@ type Session struct {
 // Open opens a session with a new client of user, and settles.
 func (c *Cluster) Open(user string, o baton.OpenOptions) *Session {
 	c.t.Helper()
-	s, err := c.Client(user).Open(c.t.Context(), o)
+	d := c.dial(user)
+	s, err := d.client.Open(c.t.Context(), o)
 	c.must("open a session", err)
-	return c.record(s)
+	return c.record(d, s)
 }
 
 // Login attaches a new client of user without a secret, and settles. Unlike Open and Join, it asks the hooks of
 // [server.Mux.HandleLogins]. Its errors are those of [baton.Client.Join].
 func (c *Cluster) Login(user, id string, o baton.JoinOptions) (*Session, error) {
 	c.t.Helper()
-	s, err := c.Client(user).Join(c.t.Context(), id, o)
+	d := c.dial(user)
+	s, err := d.client.Join(c.t.Context(), id, o)
 	if err != nil {
 		return nil, err
 	}
-	return c.record(s), nil
+	return c.record(d, s), nil
 }
 
 // Join attaches a new client of user with the secret of s, and settles. The session must be shared, or
@@ -66,13 +82,14 @@ func (c *Cluster) Join(user string, s *Session) *Session {
 // Resume is Join by id and secret, for example for a session that the [Backend] has opened.
 func (c *Cluster) Resume(user, id string, secret []byte) *Session {
 	c.t.Helper()
-	joined, err := c.Client(user).Resume(c.t.Context(), id, secret)
+	d := c.dial(user)
+	joined, err := d.client.Resume(c.t.Context(), id, secret)
 	c.must("join "+id, err)
-	return c.record(joined)
+	return c.record(d, joined)
 }
 
-func (c *Cluster) record(session *baton.Session) *Session {
-	s := &Session{Session: session, c: c}
+func (c *Cluster) record(d device, session *baton.Session) *Session {
+	s := &Session{Session: session, c: c, device: d}
 	session.OnPush(func(p baton.Push) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -86,6 +103,15 @@ func (c *Cluster) record(session *baton.Session) *Session {
 func (s *Session) Leave() {
 	s.c.t.Helper()
 	s.c.must("leave "+s.ID(), s.Detach(s.c.t.Context()))
+	s.c.Settle()
+}
+
+// Drop ends the client without a word to the nodes, as the loss of its device does, and settles. Its streams close as
+// lost when a minute has passed.
+func (s *Session) Drop() {
+	s.device.link.Cut()
+	s.c.Settle() // the client's last frames must find its connections cut
+	go s.device.client.Close()
 	s.c.Settle()
 }
 

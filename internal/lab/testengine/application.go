@@ -53,12 +53,13 @@ func (t gatedTasks) TaskPolicy(session, name string) *handler.TaskPolicy {
 	return t.Pool.TaskPolicy(session, name)
 }
 
-// application is the node's handler.Application. It adds three things to a real node's: the gate for alarms, the method
-// plantMethod, and a record of the errors that a node only logs.
+// application is the node's handler.Application. It adds four things to a real node's: the gate for alarms, the hold on
+// postponed messages, the method plantMethod, and a record of the errors that a node only logs.
 type application struct {
 	app.Router
-	gate    *gate
-	journal *journal
+	gate      *gate
+	postponed *postponed
+	journal   *journal
 }
 
 // plantMethod replaces a session's state. Its payload is a plantedState. No app can have a method with this name.
@@ -77,6 +78,8 @@ func (a application) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	switch {
 	case call.Origin == handler.FromAlarm:
 		return a.gate.runAlarm(invoke)
+	case call.Origin == handler.FromStream && call.Stream.Hook == handler.StreamMessage:
+		return a.postponed.runMessage(call.Stream.Stream.ID, invoke)
 	case call.Origin == handler.FromNode && call.Method == plantMethod:
 		return nil, plant(tx, call.Payload)
 	}

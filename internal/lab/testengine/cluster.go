@@ -23,12 +23,14 @@ import (
 // bubble's first goroutine uses the fields that have no lock of their own.
 type cluster struct {
 	*memcluster.Cluster
-	node    *memcluster.Node
-	pool    *app.Pool
-	gate    *gate
-	journal *journal
-	links   *links
-	tabs    map[uint64]*tab
+	node      *memcluster.Node
+	pool      *app.Pool
+	gate      *gate
+	postponed *postponed
+	journal   *journal
+	links     *links
+	tabs      map[uint64]*tab
+	streams   map[uint64]*stream
 
 	began     time.Time
 	appsClock *appsClock
@@ -41,16 +43,24 @@ type cluster struct {
 
 // newCluster starts a cluster without sessions and apps.
 func newCluster(dropsMessages bool) *cluster {
-	c := &cluster{gate: &gate{}, journal: newJournal(), tabs: map[uint64]*tab{}, began: time.Now()}
+	c := &cluster{
+		gate:      &gate{},
+		postponed: &postponed{streams: map[string]bool{}},
+		journal:   newJournal(),
+		tabs:      map[uint64]*tab{},
+		streams:   map[uint64]*stream{},
+		began:     time.Now(),
+	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.Cluster = memcluster.New(memcluster.Config{
 		Nodes:          1,
 		NewApplication: c.newApplication,
 		HandlerTimeout: server.HandlerTimeoutDefault,
 		Admit:          admitTab,
-		OnCommit:       c.journal.recordCommit,
+		OnCommit:       c.observeCommit,
 		Logger:         slog.New(slog.DiscardHandler),
 	})
+	c.postponed.clock = c.Clock
 	c.journal.beganUS = c.Clock.LogTimeUS()
 	c.Log.Subscribe(c.journal.recordDroppedMessages)
 	if dropsMessages {
@@ -69,6 +79,12 @@ func newCluster(dropsMessages bool) *cluster {
 	synctest.Wait()
 	c.Clock.Hurry(migrate.ReconnectMin) // a new director lets no session expire for that long
 	return c
+}
+
+// observeCommit implements memcluster.Config.OnCommit.
+func (c *cluster) observeCommit(cmds []*wire.Command, results []*wire.Result, st *store.Reader) {
+	c.postponed.release()
+	c.journal.recordCommit(cmds, results, st)
 }
 
 // newApplication returns what the node runs: the built-in methods of bin/baton, and a pool of apps, as in package server.
@@ -96,7 +112,7 @@ func (c *cluster) newApplication(n *memcluster.Node) memcluster.Application {
 	})
 	router := app.Router{Application: muxparts.Of(server.KV()).App, Pool: c.pool}
 	return memcluster.Application{
-		Parts: muxparts.Parts{App: application{router, c.gate, c.journal}, Signals: signalHandlers{c.pool}},
+		Parts: muxparts.Parts{App: application{router, c.gate, c.postponed, c.journal}, Signals: signalHandlers{c.pool}},
 		Apps:  gatedTasks{c.pool, c.gate},
 	}
 }

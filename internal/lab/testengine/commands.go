@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"testing/synctest"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -42,6 +43,11 @@ func (c *cluster) start(cmd *command) {
 	case "disconnect":
 		c.links.disconnect(cmd.App)
 	case "settle":
+	case "drop":
+		t := c.tabs[cmd.Tab]
+		t.drop()
+		synctest.Wait() // the client's last frames must find its connection cut
+		c.jobs.Go(t.close)
 	case "advance":
 		r.until = r.until.Add(time.Duration(cmd.US) * time.Microsecond)
 		r.runsAlarms = cmd.AlarmsMax == nil
@@ -69,13 +75,16 @@ func (c *cluster) start(cmd *command) {
 	}
 }
 
-// actionOf returns the action of a command of a back end or of a tab.
+// actionOf returns the action of a command of a back end, a tab or a stream.
 func (c *cluster) actionOf(cmd *command) action {
 	if cmd.Op == "join" || cmd.Op == "login" {
 		return c.addTab(cmd)
 	}
 	if t := c.tabs[cmd.Tab]; t != nil {
 		return c.actionOfTab(t, cmd)
+	}
+	if s := c.streams[cmd.Stream]; s != nil {
+		return withoutReply(func(ctx context.Context) error { return s.execute(ctx, cmd) })
 	}
 	caller := c.node.Backend
 	req := backend.Request{
@@ -102,6 +111,9 @@ func (c *cluster) actionOf(cmd *command) action {
 }
 
 func (c *cluster) actionOfTab(t *tab, cmd *command) action {
+	if cmd.Op == "open_stream" {
+		return c.addStream(t, cmd)
+	}
 	return func(ctx context.Context) ([]byte, error) {
 		switch cmd.Op {
 		case "call":
@@ -129,7 +141,7 @@ func errUnknownOp(cmd *command) error {
 
 // addTab adds the tab of a command "join" or "login", and returns the action that attaches it.
 func (c *cluster) addTab(cmd *command) action {
-	t := newTab(cmd, c.journal)
+	t := newTab(cmd, c.Network.NewLink(), c.journal)
 	c.tabs[cmd.Tab] = t
 	return withoutReply(func(ctx context.Context) (err error) {
 		if cmd.Op == "join" {
@@ -179,7 +191,7 @@ func (c *cluster) retryFailures(ctx context.Context, session string) error {
 
 // timeUntilExpiry returns what is left of a session's TTL. It fails if the TTL does not run.
 func (c *cluster) timeUntilExpiry(session string) (time.Duration, error) {
-	why := "has members, alarms or tasks"
+	why := "has members, alarms, tasks or streams"
 	switch row := c.journal.row(session); {
 	case row == nil:
 		return 0, wire.Errorf(wire.Code_UNKNOWN_SESSION, "there is no session %q", session)

@@ -80,7 +80,7 @@ func (j *journal) flushRow(id string) {
 	}
 }
 
-// recordCommit implements memcluster.Config.OnCommit.
+// recordCommit records the effects of an entry of the log.
 func (j *journal) recordCommit(cmds []*wire.Command, results []*wire.Result, st *store.Reader) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -158,6 +158,8 @@ func (j *journal) recordKeptFailures(former, row *wire.SessionRow) {
 		what := fmt.Sprintf("the alarm %q of %s has failed", kept.Timer.GetName(), row.GetId())
 		if kept.Timer.IsTask() {
 			what = fmt.Sprintf("the done handler of the task %q of %s has failed", taskName(kept.Timer), row.GetId())
+		} else if kept.Timer.IsStream() {
+			what = fmt.Sprintf("the close hook of the stream %q of %s has failed", kept.Timer.GetName(), row.GetId())
 		} else if kept.GetTo() != "" {
 			what = fmt.Sprintf("the message %q of %s to %s has had no effect", kept.GetMethod(), row.GetId(), kept.GetTo())
 		}
@@ -305,7 +307,7 @@ func (j *journal) describe(row *wire.SessionRow) *storedFields {
 				Name: taskName(id), Key: id.GetKey(), Input: t.GetPayload(),
 				Attempts: state.GetAttempts(), Outputs: state.GetCheckpointOutputs(), Checkpoint: state.GetCheckpoint(),
 			})
-		case id.BelongsToApp():
+		case id.BelongsToApp() && !id.IsStream():
 			s.Alarms = append(s.Alarms, alarm{
 				Name: id.GetName(), Key: id.GetKey(), Input: t.GetPayload(),
 				DueUS: int64(t.GetDueUs() - j.beganUS), EveryUS: state.GetEveryUs(),

@@ -62,6 +62,9 @@ type command struct {
 	Claims     json.RawMessage `json:"claims"`
 	Open       bool            `json:"open"`
 
+	Stream uint64 `json:"stream"`
+	Format string `json:"format"` // of Input: "text", "bytes" for base64, or empty
+
 	Name  string          `json:"name"`
 	Input json.RawMessage `json:"input"`
 
@@ -132,6 +135,9 @@ type event struct {
 	Caller     *caller `json:"caller,omitempty"`
 	Permission string  `json:"permission,omitempty"`
 	Seq        uint64  `json:"seq,omitempty"`
+
+	Stream uint64 `json:"stream,omitempty"`
+	Format string `json:"format,omitempty"` // "bytes" if Value is base64
 
 	Name  string          `json:"name,omitempty"`
 	To    string          `json:"to,omitempty"`

@@ -51,6 +51,7 @@ func (r *request) isActing() bool {
 // addRequest adds a request, and releases the work that it asks for.
 func (c *cluster) addRequest(r *request) {
 	c.requests = append(c.requests, r)
+	c.postponed.release()
 	if r.runsAlarms {
 		c.gate.alarms.Store(math.MaxInt32)
 	}
@@ -144,7 +145,8 @@ func (c *cluster) isBehind() (behind bool) {
 		behind = ok && deadline <= nowUS || st.WaitingMessages() > 0
 	})
 	isDelayed := func(r *request) bool { return r.isActing() && c.Clock.Now() < r.hurryUntil }
-	return behind || slices.ContainsFunc(c.requests, isDelayed) || c.journal.hasRow(func(row *wire.SessionRow) bool {
+	behind = behind || c.postponed.isReleasing() || slices.ContainsFunc(c.requests, isDelayed)
+	return behind || c.journal.hasRow(func(row *wire.SessionRow) bool {
 		return hasPendingHook(row) || slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool {
 			return t.GetDueUs() <= nowUS && !c.isHeld(t)
 		})
@@ -158,8 +160,12 @@ func hasPendingHook(row *wire.SessionRow) bool {
 	})
 }
 
-// isHeld reports whether the gate holds back the next step of an alarm or a task.
+// isHeld reports whether a timer has no work even if it is due. The gate holds back alarms and tasks. A stream's timer is
+// always due, but its only work is the close hook.
 func (c *cluster) isHeld(t *wire.Timer) bool {
+	if t.GetId().IsStream() {
+		return !t.GetState().GetStream().AwaitsHook()
+	}
 	if t.GetId().IsTask() {
 		return t.GetState().GetResult() == nil && !c.gate.tasks.Load()
 	}

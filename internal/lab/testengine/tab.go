@@ -9,8 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/client"
 	"github.com/baton-cluster/baton/internal/lab/memcluster"
+	"github.com/baton-cluster/baton/internal/net/memnet"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -22,12 +23,13 @@ type tab struct {
 	session     string
 	credentials credentials
 	ticket      []byte // the secret of its ticket; nil for a login
+	link        *memnet.Link
 	journal     *journal
 
 	mu       sync.Mutex
-	client   *baton.Client
-	listener *baton.Session // nil before the tab has attached, and after its end
-	member   *baton.Session
+	client   *client.Client
+	listener *client.Session // nil before the tab has attached, and after its end
+	member   *client.Session
 	end      error // why the tab is not attached
 }
 
@@ -41,11 +43,12 @@ type credentials struct {
 var errLeft = wire.Errorf(wire.Code_PERMISSION_DENIED, "the tab has left")
 
 // newTab returns the tab of a command "join" or "login". It has yet to attach.
-func newTab(cmd *command, journal *journal) *tab {
+func newTab(cmd *command, link *memnet.Link, journal *journal) *tab {
 	return &tab{
 		number:      cmd.Tab,
 		session:     cmd.Session,
 		credentials: credentials{Identity: cmd.Identity, Claims: cmd.Claims, Secret: []byte(rand.Text()[:wire.IDBytes])},
+		link:        link,
 		journal:     journal,
 		end:         errLeft,
 	}
@@ -74,30 +77,31 @@ func (t *tab) attach(ctx context.Context, c *memcluster.Cluster, open bool) erro
 	// The client would repeat a login whose hook has failed until its deadline.
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
-	onAttempt := func(a baton.Attempt) {
+	onAttempt := func(a client.Attempt) {
 		if wire.CodeOf(a.Err) == wire.Code_HANDLER_ERROR {
 			giveUp(a.Err)
 		}
 	}
 	token, _ := json.Marshal(t.credentials)
-	client, err := baton.Dial(ctx, baton.ClientConfig{
-		Addrs: []string{memcluster.NodeAddr(0)}, TLS: &tls.Config{}, Network: &c.Network, Clock: c.Clock,
-		Credentials: baton.Token(string(token)), NoStandby: true, OnAttempt: onAttempt,
+	dialed, err := client.Dial(ctx, client.ClientConfig{
+		Addrs: []string{memcluster.NodeAddr(0)}, TLS: &tls.Config{}, Network: t.link, Clock: c.Clock,
+		Credentials:    func(context.Context, string) ([]byte, error) { return token, nil },
+		Hooks:          client.Hooks{OnAttempt: onAttempt},
 		RequestTimeout: time.Hour, // each request has a context with a deadline
 	})
 	if err != nil {
 		return err
 	}
 	t.mu.Lock()
-	t.client = client
+	t.client = dialed
 	t.mu.Unlock()
 
 	firstPush := t.journal.row(t.session).GetPushNext() // a new listener may also get earlier pushes
-	var listener *baton.Session
+	var listener *client.Session
 	if t.ticket != nil {
-		listener, err = client.Listen(ctx, t.session, t.ticket)
+		listener, err = dialed.Listen(ctx, t.session, t.ticket)
 	} else {
-		listener, err = client.Join(ctx, t.session, baton.JoinOptions{Open: open, Listen: true})
+		listener, err = dialed.Join(ctx, t.session, client.JoinOptions{Open: open, Listen: true})
 	}
 	if cause := context.Cause(ctx); wire.CodeOf(cause) == wire.Code_HANDLER_ERROR {
 		return cause
@@ -113,20 +117,20 @@ func (t *tab) attach(ctx context.Context, c *memcluster.Cluster, open bool) erro
 }
 
 // listen reports what the tab's listener receives.
-func (t *tab) listen(listener *baton.Session, firstPush uint64) {
+func (t *tab) listen(listener *client.Session, firstPush uint64) {
 	t.update(func() { t.listener = listener })
-	listener.OnPush(func(p baton.Push) {
+	listener.OnPush(func(p client.Push) {
 		if p.Seq >= firstPush {
 			t.journal.add(event{Type: "received", Tab: t.number, Seq: p.Seq})
 		}
 	})
-	listener.OnSignal(func(s baton.Signal) {
-		e := event{Type: "signal", Tab: t.number, Name: s.Name}
-		if json.Valid(s.Payload) {
-			e.Value = s.Payload
+	listener.OnSignal(func(s *wire.Signal) {
+		e := event{Type: "signal", Tab: t.number, Name: s.GetName()}
+		if json.Valid(s.GetPayload()) {
+			e.Value = s.GetPayload()
 		}
-		if s.From.ID != "" {
-			e.Caller = callerOf(wire.Tab{ID: s.From.ID, Identity: s.From.Identity})
+		if s.GetTab() != "" {
+			e.Caller = callerOf(wire.Tab{ID: s.GetTab(), Identity: s.GetIdentity()})
 		}
 		t.journal.add(e)
 	})
@@ -142,7 +146,7 @@ func (t *tab) listen(listener *baton.Session, firstPush uint64) {
 
 // joinAsMember returns the tab's member stream, and opens it if there is none. It fails with PERMISSION_DENIED if the
 // tab may only listen.
-func (t *tab) joinAsMember(ctx context.Context) (member *baton.Session, err error) {
+func (t *tab) joinAsMember(ctx context.Context) (member *client.Session, err error) {
 	_, member, err = t.streams()
 	switch {
 	case err != nil || member != nil:
@@ -150,7 +154,7 @@ func (t *tab) joinAsMember(ctx context.Context) (member *baton.Session, err erro
 	case t.ticket != nil:
 		member, err = t.client.Resume(ctx, t.session, t.ticket)
 	default:
-		member, err = t.client.Join(ctx, t.session, baton.JoinOptions{})
+		member, err = t.client.Join(ctx, t.session, client.JoinOptions{})
 	}
 	if err != nil {
 		return nil, err
@@ -164,7 +168,7 @@ func (t *tab) joinAsMember(ctx context.Context) (member *baton.Session, err erro
 }
 
 // streams returns the tab's streams, of which member may be nil. It fails if the tab is not attached.
-func (t *tab) streams() (listener, member *baton.Session, err error) {
+func (t *tab) streams() (listener, member *client.Session, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.listener == nil {
@@ -191,7 +195,7 @@ func (t *tab) update(change func()) {
 	case t.member == nil:
 		e.Permission = wire.Permission_PERMISSION_LISTEN.Label()
 	default:
-		e.Permission = t.member.Permission().String()
+		e.Permission = t.member.Permission().Label()
 	}
 	t.journal.add(e)
 }
@@ -240,13 +244,19 @@ func (t *tab) leave(ctx context.Context) (err error) {
 	return err
 }
 
+// drop cuts the tab's connection, without a word to the node.
+func (t *tab) drop() {
+	t.update(func() { t.listener = nil })
+	t.link.Cut()
+}
+
 // close ends the tab's connection.
 func (t *tab) close() {
 	t.mu.Lock()
-	client := t.client
+	dialed := t.client
 	t.mu.Unlock()
-	if client != nil {
-		_ = client.Close()
+	if dialed != nil {
+		_ = dialed.Close()
 	}
 }
 
@@ -254,7 +264,7 @@ func (t *tab) close() {
 // with a request on each, and then tries to open the member stream if the tab has none.
 func (t *tab) rejoin(ctx context.Context) error {
 	listener, member, _ := t.streams()
-	for _, stream := range []*baton.Session{listener, member} {
+	for _, stream := range []*client.Session{listener, member} {
 		if stream != nil {
 			_, _ = stream.Query(ctx, "testengine/none", nil) // any outcome comes after the attach
 		}

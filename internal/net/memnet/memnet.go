@@ -68,10 +68,36 @@ func (socket) Close() error          { return nil }
 
 // Muxer implements rpcnet.Carrier.
 func (n *Network) Muxer(packet net.PacketConn, o rpcnet.MuxerOptions) rpcnet.Muxer {
+	return n.newMuxer(context.Background(), packet, o)
+}
+
+// newMuxer returns a muxer that closes when ctx ends.
+func (n *Network) newMuxer(ctx context.Context, packet net.PacketConn, o rpcnet.MuxerOptions) *muxer {
 	m := &muxer{network: n, addr: packet.LocalAddr().(*net.UDPAddr), options: o, accepted: make(chan *conn)}
-	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.ctx, m.cancel = context.WithCancel(ctx)
 	return m
 }
+
+// Link is one client's access to a Network. Unlike the Network, it can be cut.
+type Link struct {
+	*Network
+	ctx    context.Context // ends with Cut
+	cancel context.CancelFunc
+}
+
+// NewLink returns a link that works.
+func (n *Network) NewLink() *Link {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &Link{n, ctx, cancel}
+}
+
+// Muxer implements rpcnet.Carrier.
+func (l *Link) Muxer(packet net.PacketConn, o rpcnet.MuxerOptions) rpcnet.Muxer {
+	return l.newMuxer(l.ctx, packet, o)
+}
+
+// Cut refuses the link's further dials, and begins to end its connections as Disconnect does.
+func (l *Link) Cut() { l.cancel() }
 
 // Disconnect ends the connections of the listener at port without a message, as the loss of its
 // machine would, except that the other ends notice it at once.
@@ -128,7 +154,7 @@ var errRefused = &quic.TransportError{Remote: true, ErrorCode: quic.ConnectionRe
 
 func (m *muxer) Dial(ctx context.Context, to net.Addr, conf *tls.Config, _ *quic.Config) (rpcnet.MuxConn, error) {
 	server := m.network.listener(to.(*net.UDPAddr).Port)
-	if server == nil || server.ctx.Err() != nil {
+	if server == nil || server.ctx.Err() != nil || m.ctx.Err() != nil {
 		return nil, errRefused
 	}
 	far := newConn(m.addr, conf.NextProtos[0])

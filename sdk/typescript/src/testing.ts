@@ -3,4 +3,5 @@
 export { type TestCluster, testCluster, type TestOptions, testSession } from './testing/cluster.js'
 export type { TestAlarm, TestMessage, TestPush, TestSignal, TestTask } from './testing/records.js'
 export type { TestSession } from './testing/session.js'
+export type { TestStream } from './testing/stream.js'
 export type { TestTab } from './testing/tab.js'

@@ -157,6 +157,12 @@ export class Driver {
       case 'done':
         this.#finish(event.id, event.value, event.error)
         break
+      case 'stream_message':
+        this.records.stream(event.stream).receive(event.value, event.format)
+        break
+      case 'stream_closed':
+        this.records.stream(event.stream).close(event.error && this.#toError(event.error))
+        break
       default:
         this.records.apply(event)
     }

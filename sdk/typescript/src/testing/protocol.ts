@@ -32,6 +32,8 @@ export type RecordEvent =
 
 export type EngineEvent =
   | RecordEvent
+  | { type: 'stream_message'; stream: number; value: unknown; format?: 'bytes' }
+  | { type: 'stream_closed'; stream: number; error?: ErrorBody }
   | { type: 'app'; app: number; messages: NodeMessage[] }
   | { type: 'done'; id: number; value?: unknown; error?: ErrorBody }
   | { type: 'failure'; error: ErrorBody }

@@ -1,3 +1,4 @@
+import type { BatonError } from '../client.js'
 import type { Caller } from '../context.js'
 import type { Permission } from '../login.js'
 import type { RecordEvent, Stored } from './protocol.js'
@@ -65,11 +66,30 @@ export class TabRecord {
   constructor(readonly number: number) {}
 }
 
-/** The records of a cluster's sessions and tabs. */
+/** What the engine has reported of one stream. */
+export class StreamRecord {
+  readonly received: unknown[] = []
+  isClosed = false
+  error: BatonError | undefined
+
+  constructor(readonly number: number) {}
+
+  receive(value: unknown, format?: 'bytes'): void {
+    this.received.push(format ? new Uint8Array(Buffer.from(value as string, 'base64')) : value)
+  }
+
+  close(error: BatonError | undefined): void {
+    this.isClosed = true
+    this.error = error
+  }
+}
+
+/** The records of a cluster's sessions, tabs and streams. */
 export class Records {
   /** The sessions that have not ended, by id. */
   readonly sessions = new Map<string, SessionRecord>()
   readonly #tabs: TabRecord[] = []
+  readonly #streams: StreamRecord[] = []
 
   /** Returns the record of a session, and adds it if it is missing. */
   session(id: string): SessionRecord {
@@ -81,6 +101,16 @@ export class Records {
     const tab = new TabRecord(this.#tabs.length + 1)
     this.#tabs.push(tab)
     return tab
+  }
+
+  addStream(): StreamRecord {
+    const stream = new StreamRecord(this.#streams.length + 1)
+    this.#streams.push(stream)
+    return stream
+  }
+
+  stream(number: number): StreamRecord {
+    return this.#streams[number - 1]!
   }
 
   apply(event: RecordEvent): void {

@@ -1,11 +1,12 @@
 import type { Arguments, Calls, Queries, Reply } from '../client.js'
-import type { Signals } from '../client/types.js'
+import type { Signals, StreamArguments, Streams } from '../client/types.js'
 import type { Caller } from '../context.js'
 import type { SessionType } from '../define.js'
 import { encode } from '../json.js'
 import type { Claims, Permission } from '../login.js'
 import type { Command, Driver } from './driver.js'
 import type { TabRecord, TestSignal } from './records.js'
+import { TestStream } from './stream.js'
 
 /** One tab of a page in a session. It is the `Caller` that handlers see. */
 export class TestTab<T extends SessionType> implements Caller {
@@ -36,7 +37,7 @@ export class TestTab<T extends SessionType> implements Caller {
     return this.#record.permission
   }
 
-  /** False once the tab has left, or was expelled and then refused by `authorize`, or the session has ended. */
+  /** False once the tab has left or was dropped, or was expelled and then refused by `authorize`, or the session has ended. */
   get attached(): boolean {
     return this.#record.isAttached
   }
@@ -62,6 +63,22 @@ export class TestTab<T extends SessionType> implements Caller {
     ...[value]: undefined extends Signals<T>[Name] ? [Signals<T>[Name]?] : [Signals<T>[Name]]
   ): Promise<void> {
     return this.#request('signal', name, value)
+  }
+
+  /** Opens a stream. It rejects with the error of the hook `open`. */
+  async stream<Name extends keyof Streams<T> & string>(
+    name: Name,
+    ...[argument]: StreamArguments<Streams<T>[Name], never>
+  ): Promise<TestStream<Streams<T>[Name]['input'], Streams<T>[Name]['output']>> {
+    const input = encode(argument, 'the argument')
+    const record = this.#driver.records.addStream()
+    const command = { op: 'open_stream', session: this.#session, tab: this.#record.number, stream: record.number, name }
+    return new TestStream(this.#driver, record, await this.#driver.request(command, input))
+  }
+
+  /** Ends the tab without a word to the session, as the loss of its device does. Its streams close as `lost` after a minute. */
+  drop(): Promise<void> {
+    return this.#request('drop')
   }
 
   /** Closes the tab. `onLeave` runs if it was its member's last, and `saveMemory` before that if it was the session's last. */

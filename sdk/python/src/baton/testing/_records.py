@@ -1,8 +1,10 @@
-"""What the engine has reported of sessions and tabs."""
+"""What the engine has reported of sessions, tabs and streams."""
 
+import base64
 from dataclasses import dataclass, field
 from typing import Any
 
+from .._errors import BatonError, error_from_body
 from .._protocol import Message
 from .._session_type import Permission
 
@@ -45,11 +47,20 @@ class TabRecord:
     pushes: list[TestPush] = field(default_factory=list)
 
 
+@dataclass
+class StreamRecord:
+    number: int
+    received: list[Any] = field(default_factory=list)
+    is_closed: bool = False
+    error: BatonError | None = None
+
+
 class Records:
     def __init__(self) -> None:
         #: The sessions that have not ended, by id.
         self.sessions: dict[str, SessionRecord] = {}
         self._tabs: list[TabRecord] = []
+        self._streams: list[StreamRecord] = []
 
     def session(self, id: str) -> SessionRecord:
         """Returns the record of a session, and adds it if it is missing."""
@@ -59,11 +70,24 @@ class Records:
         self._tabs.append(TabRecord(len(self._tabs) + 1))
         return self._tabs[-1]
 
+    def add_stream(self) -> StreamRecord:
+        self._streams.append(StreamRecord(len(self._streams) + 1))
+        return self._streams[-1]
+
     def apply(self, event: Message) -> None:
         if "tab" in event:
             self._apply_to_tab(self._tabs[event["tab"] - 1], event)
+        elif "stream" in event:
+            self._apply_to_stream(self._streams[event["stream"] - 1], event)
         else:
             self._apply_to_session(self.session(event["session"]), event)
+
+    def _apply_to_stream(self, stream: StreamRecord, event: Message) -> None:
+        if event["type"] == "stream_message":
+            stream.received.append(base64.b64decode(event["value"]) if "format" in event else event["value"])
+        else:
+            stream.is_closed = True
+            stream.error = error_from_body(event["error"]) if "error" in event else None
 
     def _apply_to_tab(self, tab: TabRecord, event: Message) -> None:
         if event["type"] == "received" and tab.session:

@@ -1,4 +1,4 @@
-"""What a test does with clusters, sessions and tabs."""
+"""What a test does with clusters, sessions, tabs and streams."""
 
 import base64
 import json
@@ -7,13 +7,13 @@ from typing import Any, Generic, Literal, TypeVar, overload
 
 from .._codec import dump_input
 from .._collections import Collection
-from .._errors import SessionExistsError, UnknownSessionError
+from .._errors import BatonError, SessionExistsError, UnknownSessionError
 from .._handlers import Async, Function, handler_of
 from .._protocol import Message
-from .._session_type import Permission, SessionType
+from .._session_type import Permission, SessionType, StreamType
 from .._state import to_state
 from ._driver import Driver
-from ._records import SessionRecord, TabRecord, TestPush
+from ._records import SessionRecord, StreamRecord, TabRecord, TestPush
 
 S = TypeVar("S")
 I = TypeVar("I")
@@ -246,6 +246,61 @@ class TestTab(_Requests):
     async def leave(self) -> None:
         """Detaches the tab, unless it was expelled. `on_leave` runs if it was its member's last."""
         await self._driver.request("leave", **self._caller)
+
+    async def drop(self) -> None:
+        """Ends the tab without a word to the session, as the loss of its device does. Its streams close as lost after a minute."""
+        await self._driver.request("drop", **self._caller)
+
+    async def stream(self, stream: StreamType[Any, Any] | str, argument: object = None) -> "TestStream":
+        """Opens a stream. Raises the error of its open hook."""
+        name = stream if isinstance(stream, str) else stream.name
+        input = dump_input(argument, "argument", reveals=True)
+        record = self._driver.records.add_stream()
+        id = await self._driver.request("open_stream", stream=record.number, name=name, input=input, **self._caller)
+        return TestStream(self._driver, record, id)
+
+
+class TestStream:
+    """A tab's end of a stream. It reads each message at once. Each method returns when the hooks that it has caused have run."""
+
+    __test__ = False
+
+    def __init__(self, driver: Driver, record: StreamRecord, id: str) -> None:
+        self._driver = driver
+        self._record = record
+        #: The id that handlers see.
+        self.id = id
+        #: The messages that have arrived: bytes, or else dicts, lists and scalars. A test may empty the list.
+        self.received = record.received
+
+    @property
+    def closed(self) -> bool:
+        return self._record.is_closed
+
+    @property
+    def error(self) -> BatonError | None:
+        """Why the stream has closed. It is None after a clean end, and after `close`."""
+        return self._record.error
+
+    async def send(self, message: object) -> None:
+        """Sends a str as text, bytes as binary, and anything else as JSON. If the hook fails, the stream closes with `error`."""
+        if isinstance(message, (bytes, bytearray, memoryview)):
+            await self._request("send_stream", format="bytes", input=base64.b64encode(bytes(message)).decode())
+        elif isinstance(message, str):
+            await self._request("send_stream", format="text", input=message)
+        else:
+            await self._request("send_stream", input=dump_input(message, "message", reveals=True))
+
+    async def end(self) -> None:
+        """Ends the tab's messages."""
+        await self._request("end_stream")
+
+    async def close(self) -> None:
+        """Closes the stream as cancelled."""
+        await self._request("close_stream")
+
+    async def _request(self, op: str, **fields: Any) -> None:
+        await self._driver.request(op, stream=self._record.number, **fields)
 
 
 def _check_id(driver: Driver, type: SessionType[Any], id: str) -> None:
