@@ -92,7 +92,7 @@ async def test_defaults_of_hooks():
 async def test_broadcast_carries_its_payload_once():
     async def hear(tx, s, message):
         assert tx.stream("a") is s and tx.stream("gone") is None
-        tx.stream("b").fail(baton.AppError("banned", "go away"))
+        tx.stream("b").fail(baton.Error("banned", "go away"))
         s.send(1)
         for other in tx.streams:
             other.send("1")

@@ -87,10 +87,12 @@ class Stream(Generic[D]):
             raise InvalidValueError("a stream closes with a WebSocket's close code, such as 1000 or 4000, and a str")
         self._close({name: value for name, value in [("status", status), ("text", text)] if value})
 
-    def fail(self, error: Exception) -> None:
-        """Ends the stream after its messages with an error, such as an AppError. The transaction is still committed."""
+    def fail(self, error: Exception | Error) -> None:
+        """Ends the stream after its messages with an AppError, or a task's error. The transaction is still committed."""
+        if isinstance(error, Error):
+            error = AppError(error.code, error.message)
         if not isinstance(error, Exception):
-            raise InvalidTypeError("a stream fails with an exception, such as AppError(code, message)")
+            raise InvalidTypeError("a stream fails with an exception such as AppError(code), or with a task's error")
         failure = error_of(error)
         self._close({"error": {"code": failure["code"], "message": failure["message"]}})
 
