@@ -8,6 +8,12 @@ const host = '127.0.0.1'
 
 export class Network {
   #age = 0
+  #delayMs
+
+  /** The bytes of TCP connections arrive `delayMs` late, in each direction. */
+  constructor({ delayMs = 0 } = {}) {
+    this.#delayMs = delayMs
+  }
 
   /** Silences all connections, as if the client had a new address: their packets are lost. New connections work. */
   changeAddress() {
@@ -31,11 +37,17 @@ export class Network {
         [node, client],
       ]) {
         from.setNoDelay()
-        from.on('data', b => age === this.#age && into.write(b))
-        from.on('close', () => age === this.#age && into.destroy())
+        from.on('data', b => age === this.#age && this.#deliver(() => into.write(b)))
+        from.on('close', () => age === this.#age && this.#deliver(() => into.destroy()))
         from.on('error', () => {}) // close follows
       }
     }).listen(port, host)
+  }
+
+  // Timers with the same delay run in order.
+  #deliver(action) {
+    if (this.#delayMs > 0) setTimeout(action, this.#delayMs)
+    else action()
   }
 
   #datagrams(port, to) {

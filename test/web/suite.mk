@@ -1,6 +1,7 @@
 CHECK += check-web
-SOAK += test-web test-game test-chat test-yjs test-react test-proxies
+SOAK += test-web test-web-streams test-game test-chat test-yjs test-react test-proxies
 test-web.needs = node npm
+test-web-streams.needs = node npm
 test-game.needs = node npm
 test-chat.needs = node npm
 test-yjs.needs = node npm
@@ -18,6 +19,11 @@ test-web: build ## Chromium, Firefox and Node.js against three nodes, through mo
 	test/web/setup.sh
 	node test/web/run.mjs
 	node test/web/dashboard.mjs
+
+.PHONY: test-web-streams
+test-web-streams: build sdk ## a page's stream in Chromium, through a deploy, a drain, kills and a reload, and over a slow network; installs what it needs
+	test/web/setup.sh chromium
+	node test/web/streams.mjs
 
 .PHONY: test-game
 test-game: build sdk ## four players of examples/game in Chromium, through a deploy, a drain and kills; installs what it needs

@@ -5,11 +5,11 @@ import { after, before, test } from 'node:test'
 import { connect } from 'baton-sdk/client'
 import { faults, sourceWith } from './histories/faults.js'
 import { History, ListenerBug } from './histories/history.js'
-import { World } from './histories/world.js'
+import { sockets, World } from './histories/world.js'
 
 const { BATON_SEED, BATON_LONG } = process.env
 const world = new World()
-const seedsFrom = (first, count) => Array.from({ length: count }, (_, i) => first + i)
+const range = (first, count) => Array.from({ length: count }, (_, i) => first + i)
 
 // A browser reports the exception of a listener, and goes on.
 const { queueMicrotask } = globalThis
@@ -43,13 +43,13 @@ test('a page follows the model', async () => {
   const firstSeed = BATON_LONG ? Math.floor(Math.random() * 1e9) : 1
   const options = BATON_LONG ? { length: 80, restarts: true } : {}
   for (let round = 0; round < (BATON_LONG && !BATON_SEED ? Number(BATON_LONG) : 1); round++) {
-    const seeds = BATON_SEED ? [Number(BATON_SEED)] : seedsFrom(firstSeed + 8 * round, 8)
+    const seeds = BATON_SEED ? [Number(BATON_SEED)] : range(firstSeed + 8 * round, 8)
     const reports = await runHistories(connect, seeds, options)
     assert.ok(reports.length === 0, reports.join('\n\n'))
   }
 })
 
-test('a renewal loses no call and no push, and presence stays', async t => {
+test('a renewal loses no call, no push and no message of a stream, and presence stays', async t => {
   let tokens = 0
   const ada = connect({ nodes: world.nodes, credentials: () => world.token('ada', ++tokens < 3 ? 2 : 3600) })
   const bob = connect({ nodes: world.nodes, credentials: world.token('bob', 3600) })
@@ -64,11 +64,84 @@ test('a renewal loses no call and no push, and presence stays', async t => {
     }),
   )
   const pushes = room.pushes({ after: 0 })
+  const stream = room.stream('echo')
+  const echoes = stream[Symbol.asyncIterator]()
   for (let n = 0, more = 3; tokens < 3 || more-- > 0; n++) {
+    await stream.send({ n })
     await room.call('say', n)
+    assert.equal((await echoes.next()).value.n, n)
     assert.equal((await pushes.next()).value.value, n)
   }
   assert.ok(!seen.includes(0))
+})
+
+/** Returns a client that logs out at the end of the test. */
+function logIn(t, user) {
+  const client = connect({ nodes: world.nodes, timeoutMs: 60_000, credentials: world.token(user, 3600) })
+  t.after(() => client.logOut())
+  return client
+}
+
+/** Sends the messages with these numbers, and then the end. */
+async function sendAll(stream, numbers, size) {
+  for (const n of numbers) await stream.send({ n, size, padding: 'x'.repeat(1000) })
+  stream.end()
+}
+
+async function readAll(stream) {
+  const numbers = []
+  for await (const { n } of stream) numbers.push(n)
+  return numbers
+}
+
+async function checkEchoes(stream, count, size) {
+  const numbers = range(1, count)
+  const [got] = await Promise.all([readAll(stream), sendAll(stream, numbers, size)])
+  assert.deepEqual(got, numbers)
+}
+
+test('both sides of a stream send flat out', t =>
+  checkEchoes(logIn(t, 'ada').session('room:flat').stream('echo'), 600, 5000))
+
+test('a stream that nobody reads stops its messages, and harms no other stream, tab or topic', async t => {
+  const room = logIn(t, 'ada').session('room:paused')
+  const paused = room.stream('echo')
+  const numbers = range(1, 40)
+  await sendAll(paused, numbers, 100_000)
+  while ((await room.query('echoes')) < 20); // a MiB waits in the page, and another in the session
+
+  await checkEchoes(room.stream('echo'), 3, 100_000)
+  await checkEchoes(logIn(t, 'bob').session(room.id).stream('echo'), 3, 100_000)
+  await room.call('say', 'hello')
+  assert.equal((await room.pushes({ after: 0 }).next()).value.value, 'hello')
+  assert.ok((await room.query('echoes')) - 6 < numbers.length)
+  assert.deepEqual(await readAll(paused), numbers)
+})
+
+test('a stream has no hole and no double after client_gone', async t => {
+  const id = 'room:gone'
+  const own = new Set()
+  let isOffline = false
+  const network = { add: ws => (isOffline ? setImmediate(() => ws.terminate()) : own.add(ws)), delete() {} }
+  const room = logIn(t, 'ada').session(id)
+  const stream = sockets.run(network, () => room.stream('echo'))
+  for (const n of range(1, 50)) await stream.send({ n })
+  assert.equal((await stream[Symbol.asyncIterator]().next()).value.n, 1)
+
+  const call = assert.rejects(room.call('say', 1), { code: 'client_gone' })
+  isOffline = true
+  for (const ws of own) ws.terminate()
+  await sendAll(stream, range(51, 50))
+  // The user's other tabs fill the session, so another user takes the place of the oldest.
+  const crowd = logIn(t, 'ada')
+  await Promise.all(range(1, 63).map(() => crowd.session(id).attach()))
+  await logIn(t, 'bob').session(id).attach()
+  await crowd.logOut()
+  isOffline = false
+
+  await call
+  assert.deepEqual(await readAll(stream), range(2, 99))
+  assert.equal(await room.query('echoes'), 100)
 })
 
 test('a client ends when its credentials name another user', { concurrency: true }, t =>
@@ -109,7 +182,7 @@ test('a history fails if', { skip: !BATON_LONG || Boolean(BATON_SEED), concurren
         const faulty = await import(
           `data:text/javascript;base64,${Buffer.from(`${sourceWith(name)}\n//# sourceURL=faulty-client.js`).toString('base64')}`
         )
-        const reports = await runHistories(faulty.connect, seedsFrom(1, 8), { patienceMs: 8000 })
+        const reports = await runHistories(faulty.connect, range(1, 8), { patienceMs: 8000 })
         assert.notEqual(reports.length, 0)
         t.diagnostic(`${reports.length} of 8; ${reports[0].split('\n')[0].slice(0, 200)}`)
       }),

@@ -70,6 +70,8 @@ export class History {
   #isExcused = false
   /** What the neighbour sees of the others. */
   #seen = []
+  /** The neighbour's stream carries one message for each step, through all that happens to the connections and the room. */
+  #echo = { got: [], want: [] }
 
   constructor(world, connect, { seed, length, patienceMs, restarts }) {
     Object.assign(this, { world, connect, length, patienceMs, restarts, id: `room:${seed}-${crypto.randomUUID()}` })
@@ -94,6 +96,7 @@ export class History {
       while (this.steps.length < this.length) {
         const step = this.#chooseStep()
         this.steps.push(step)
+        await this.#sendEcho()
         await this[step]()
         if (this.#random() < 0.5) await this.#check()
       }
@@ -134,6 +137,24 @@ export class History {
     })
     this.neighbour.setPresence('bob')
     await this.neighbour.attach()
+    this.#echo.stream = this.neighbour.stream('echo')
+    void this.#readEchoes()
+    await this.#echo.stream.opened
+  }
+
+  async #readEchoes() {
+    const echo = this.#echo
+    try {
+      for await (const { n } of echo.stream) echo.got.push(n)
+      echo.end = 'done'
+    } catch (error) {
+      echo.end = error.code
+    }
+  }
+
+  #sendEcho() {
+    this.#echo.want.push(this.steps.length)
+    return this.#echo.stream.send({ n: this.steps.length })
   }
 
   #excuseLongAbsence(session) {
@@ -366,6 +387,11 @@ export class History {
     await this.backEnd.close()
     await this.#eventually('the end of the handle', () => session.state.is, 'ended')
     for (const loop of wishes.loops) await this.#eventually('the end of a loop', () => loop.end, 'done')
+    await this.#eventually(
+      'the end of the stream',
+      () => /^(session_closed|unknown_session)$/.test(this.#echo.end),
+      true,
+    )
     await cleanUp(session, wishes)
     await assert.rejects(session.attach(), { code: 'session_closed' })
     await assert.rejects(this.backEnd.query('here'), error => /^(session_closed|unknown_session)$/.test(error.code))
@@ -387,6 +413,9 @@ export class History {
     )
     for (const loop of wishes.loops)
       await this.#eventually('the pushes of a loop', () => [loop.got, loop.end], [loop.want, undefined])
+    const echo = this.#echo
+    await this.#eventually('the answers of the stream', () => [echo.got, echo.end], [echo.want, undefined])
+    assert.equal(await this.backEnd.query('echoes'), echo.want.length)
     const wave = ++this.#number
     for (const listener of wishes.listeners) {
       await this.#eventually('what a listener sees', () => show(listener.others), [['bob', 'bob']])

@@ -22,7 +22,7 @@ globalThis.WebSocket = class extends WebSocket {
 }
 
 const room = defineSession({
-  state: { banned: '' },
+  state: { banned: '', echoes: 0 },
   authorizeOpen: () => true,
   authorize: ({ user, state }) => user !== state.banned && 'call',
   signals: { wave: relay() },
@@ -38,7 +38,16 @@ const room = defineSession({
       if (user) tx.expel(user)
     },
   },
-  queries: { here: view => view.members.map(member => member.identity) },
+  streams: {
+    // It answers each message with the same number, and with `size` characters.
+    echo: {
+      message(tx, s, { n, size = 0 }) {
+        tx.state.echoes++
+        s.send({ n, padding: 'x'.repeat(size) })
+      },
+    },
+  },
+  queries: { here: view => view.members.map(member => member.identity), echoes: view => view.state.echoes },
 })
 
 /** Nodes accept a token for so many seconds after its end. */
