@@ -222,7 +222,7 @@ func (s *Session) Query(ctx context.Context, method string, payload []byte, opti
 // discards pushes. Until it is set, the session queues pushes, and when that
 // queue is full, this client's calls that push fail with OUTBOX_FULL. Pushes
 // from alarms, nodes and a shared session's other clients replace the oldest
-// pushes instead: see OnGap.
+// pushes instead: see OnGap. To receive pushes in a loop, use [Session.Pushes] instead.
 func (s *Session) OnPush(f func(Push)) {
 	if f == nil {
 		s.s.OnPush(nil)

@@ -7,9 +7,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Error is an error with a code. Every error that Baton returns has one in its chain: get it with
-// errors.As, or test it with errors.Is and one of the Err values, or with [CodeOf]. Never compare
-// its text.
+// Error is an error with a code. Every error that Baton returns, except a [GapError], has one in
+// its chain: get it with errors.As, or test it with errors.Is and one of the Err values, or with
+// [CodeOf]. Never compare its text.
 type Error struct {
 	Code    Code
 	Message string // for people

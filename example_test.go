@@ -57,10 +57,16 @@ func ExampleClient_Listen() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	room.OnGap(func(g baton.Gap) { fmt.Println("missed", g.From, "to", g.To) })
-	room.OnPush(func(p baton.Push) { fmt.Printf("%s\n", p.Payload) })
-	<-room.Done()
-	fmt.Println(room.Err())
+	for push, err := range room.Pushes(context.Background()) {
+		if gap, ok := errors.AsType[*baton.GapError](err); ok {
+			fmt.Println("missed", gap.From, "to", gap.To)
+			continue
+		}
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("%s\n", push.Payload)
+	}
 }
 
 func ExampleAppError() {

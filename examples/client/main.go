@@ -29,12 +29,17 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	pushes := make(chan baton.Push, 1)
-	session.OnPush(func(p baton.Push) { pushes <- p })
 	votes, err := Vote.Call(ctx, session, "ada")
 	if err != nil {
 		log.Fatal(err)
 	}
-	name, _, _ := Voted.Decode(<-pushes)
-	fmt.Printf("votes: %d; pushed: %s; served by %s\n", votes, name, session.Owner().Name)
+	for push, err := range session.Pushes(ctx) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if name, ok, _ := Voted.Decode(push); ok {
+			fmt.Printf("votes: %d; pushed: %s; served by %s\n", votes, name, session.Owner().Name)
+			break
+		}
+	}
 }

@@ -49,8 +49,10 @@ type runner struct {
 	events  []action      // for the callbacks
 	pushes  int           // number of pushes in events
 	calling bool          // a goroutine is running callbacks
-	inPush  bool          // the OnPush callback is running
+	inPush  bool          // the application is handling a push
 	pushed  chan struct{} // closed when it returns; nil unless a goroutine waits
+	// pushLoop wakes ReceivePushes when an event is queued. It is nil unless that function runs.
+	pushLoop chan struct{}
 	onPush  func(Push)
 	onMove  func(Move)
 	onGap   func(Gap)
@@ -455,6 +457,10 @@ func (r *runner) finish() {
 // queueEvent queues an event for the application's callbacks.
 func (r *runner) queueEvent(a action) {
 	r.events = append(r.events, a)
+	select {
+	case r.pushLoop <- struct{}{}:
+	default:
+	}
 	r.startCallbacks()
 }
 
@@ -475,22 +481,27 @@ func (r *runner) startCallbacks() {
 	go func() {
 		r.mu.Lock() // and no defer: a callback that panics does so without the mutex
 		for i := r.nextEvent(); i >= 0 && r.machine.ended != error(errClientClosed); i = r.nextEvent() {
-			a := r.events[i]
-			copy(r.events[1:], r.events[:i])
-			r.events[0] = action{}
-			r.events = r.events[1:]
-			r.runCallback(a)
+			r.runCallback(r.takeEvent(i))
 		}
 		r.calling = false
 		r.mu.Unlock()
 	}()
 }
 
-// nextEvent returns the index of the next event for the application, or -1.
-// Pushes wait until OnPush is set, and gaps keep their place among them. Other
-// events do not wait. r.mu is held.
+// takeEvent removes the event at index i from the queue. r.mu is held.
+func (r *runner) takeEvent(i int) action {
+	a := r.events[i]
+	copy(r.events[1:], r.events[:i])
+	r.events[0] = action{}
+	r.events = r.events[1:]
+	return a
+}
+
+// nextEvent returns the index of the next event for the callbacks, or -1.
+// Pushes wait until OnPush is set, and gaps keep their place among them. Both
+// are left to a running ReceivePushes. Other events do not wait. r.mu is held.
 func (r *runner) nextEvent() int {
-	waits := false
+	waits := r.pushLoop != nil
 	for i := range r.events {
 		switch r.events[i].kind {
 		case actPush:
@@ -526,7 +537,9 @@ func (r *runner) dropPush() {
 // runCallback runs the callback for a. It releases r.mu meanwhile.
 func (r *runner) runCallback(a action) {
 	onPush, onMove, onGap, signals := r.onPush, r.onMove, r.onGap, r.signals
-	r.inPush = a.kind == actPush
+	if a.kind == actPush {
+		r.inPush = true
+	}
 	r.mu.Unlock()
 	switch a.kind {
 	case actPush:
@@ -550,13 +563,20 @@ func (r *runner) runCallback(a action) {
 		}
 	}
 	r.mu.Lock()
-	r.inPush = false
-	if a.kind == actPush && r.machine.ended == nil {
-		r.pushes--
-		r.doLocked(func(now time.Duration) { r.machine.pushes.markDelivered(now, a.push.Seq) })
+	if a.kind == actPush {
+		r.finishPush(a.push)
 	}
 	if mark, from := a.signals.GetMark(), r.machine.serving; mark != 0 && from != nil && from.id == a.route {
 		r.doLocked(func(time.Duration) { r.machine.wantSignals(mark) })
+	}
+}
+
+// finishPush records that the application has handled a push. r.mu is held.
+func (r *runner) finishPush(p Push) {
+	r.inPush = false
+	if r.machine.ended == nil {
+		r.pushes--
+		r.doLocked(func(now time.Duration) { r.machine.pushes.markDelivered(now, p.Seq) })
 	}
 	if r.pushed != nil {
 		close(r.pushed)
