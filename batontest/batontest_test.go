@@ -76,9 +76,11 @@ func TestRollbackAndLimits(t *testing.T) {
 func TestMoveAndCrash(t *testing.T) {
 	var resumed []bool
 	app := counter(func(tx *server.Tx, _ string) error { return events.Push(tx, tx.Identity().Name) }, func(mux *server.Mux) {
-		mux.OnFreeze(func(string, server.Fence) ([]byte, error) { return []byte("live"), nil })
-		mux.OnResume(func(_ string, _ uint64, live []byte, ok bool) {
-			resumed = append(resumed, ok && string(live) == "live")
+		server.HandleLiveState(mux, server.LiveHooks[[]byte]{
+			Freeze: func(string, server.Fence) ([]byte, error) { return []byte("live"), nil },
+			Resume: func(_ string, _ uint64, live []byte, ok bool) {
+				resumed = append(resumed, ok && string(live) == "live")
+			},
 		})
 	})
 	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {

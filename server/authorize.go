@@ -77,7 +77,7 @@ type Identity struct {
 }
 
 // Identity returns the identity of the client that opened a session, for hooks
-// like [Mux.OnResume] and [Mux.OnEnd], which run without a client.
+// like [LiveHooks].Resume and [Mux.OnEnd], which run without a client.
 func (n *Node) Identity(session string) Identity { return Identity{Name: n.worker.Identity(session)} }
 
 // Anyone is a Config.Authorize that lets every client open sessions.

@@ -198,9 +198,12 @@ func whoami(frozen *atomic.Value) *server.Mux {
 	mux := server.NewMux()
 	mux.Handle("who", func(tx *server.Tx, _ []byte) ([]byte, error) { return []byte(tx.Identity().Name), nil })
 	mux.HandleRead("who asks", func(v *server.View, _ []byte) ([]byte, error) { return []byte(v.Identity().Name), nil })
-	mux.OnFreeze(func(_ string, f server.Fence) ([]byte, error) {
-		frozen.Store(f.Identity)
-		return nil, nil
+	server.HandleLiveState(mux, server.LiveHooks[[]byte]{
+		Freeze: func(_ string, f server.Fence) ([]byte, error) {
+			frozen.Store(f.Identity)
+			return nil, nil
+		},
+		Resume: func(string, uint64, []byte, bool) {},
 	})
 	return mux
 }
@@ -233,7 +236,7 @@ func TestSessionOutlivesItsCredentials(t *testing.T) {
 	c.moveTo(ctx, c.Admin(), "s", c.Name(c.other(c.ownerIndex(s))))
 	isAda("after a move")
 	if frozen.Load() != "ada" {
-		t.Errorf("OnFreeze gets the identity %v", frozen.Load())
+		t.Errorf("Freeze gets the identity %v", frozen.Load())
 	}
 	rig.Must(t, c.Nodes[c.ownerIndex(s)].Close())
 	isAda("after the owner's death")

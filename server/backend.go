@@ -66,7 +66,7 @@ func (n *Node) Call(ctx context.Context, session, method string, payload []byte)
 // with NOT_READ_ONLY for a method that may write, and retries like [Node.Call].
 //
 // A query writes nothing to the log, unless it has to activate a session for an application
-// with [Mux.OnFreeze] or [Mux.OnResume].
+// with live state; see [HandleLiveState].
 func (n *Node) Query(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 	if err := backend.CheckMethod(method); err != nil {
 		return nil, err

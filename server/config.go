@@ -193,7 +193,7 @@ type Config struct {
 	// make it hold, follow from it. 0: that of the machine or, if it is less, of the container. Only Linux reports them.
 	MemoryLimit uint64
 	// SleepAfter is how long a session of this node is idle before it sleeps. It then has no owner and takes no memory,
-	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [Mux.OnFreeze].
+	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [HandleLiveState].
 	// Near ByteBudget sessions sleep sooner. 0: a minute; negative: never.
 	SleepAfter time.Duration
 	// Backups, if set, gives the cluster a continuous backup, unless its policy has a target or was set by an operator.

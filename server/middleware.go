@@ -145,7 +145,7 @@ func (a application) Hooks() handler.Hooks {
 	return handler.Hooks{
 		Alarm: a.onAlarm != nil, AlarmFailure: a.onAlarmFailure != nil, Undeliverable: a.onUndeliverable != nil,
 		Join: a.onJoin != nil, Leave: a.onLeave != nil, Expiry: a.onExpiry != nil,
-		Freeze: a.onFreeze != nil, Resume: a.onResume != nil, End: a.onEnd != nil,
+		Freeze: a.live != nil, Resume: a.live != nil, End: a.onEnd != nil,
 		Upgrade: a.onUpgrade != nil, StateVersion: a.stateVersion,
 	}
 }
@@ -179,11 +179,11 @@ func (a application) Query(v *handler.View, name string, payload []byte) ([]byte
 }
 
 func (a application) Freeze(session string, fence handler.Fence) ([]byte, error) {
-	return a.onFreeze(session, Fence(fence))
+	return a.live.freeze(session, Fence(fence))
 }
 
-func (a application) Resume(session string, epoch uint64, live []byte, ok bool) {
-	a.onResume(session, epoch, live, ok)
+func (a application) Resume(session string, epoch uint64, live []byte, ok bool) error {
+	return a.live.resume(session, epoch, live, ok)
 }
 
 func (a application) End(session string, why handler.EndReason) { a.onEnd(session, EndReason(why)) }

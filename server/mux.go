@@ -25,8 +25,7 @@ type Mux struct {
 	onExpiry        func(*Tx) error
 	stateVersion    uint32
 	onUpgrade       func(*Tx, uint32) error
-	onFreeze        func(string, Fence) ([]byte, error)
-	onResume        func(string, uint64, []byte, bool)
+	live            liveHooks
 	onEnd           func(string, EndReason)
 }
 
@@ -98,31 +97,6 @@ func (m *Mux) handleQuickRead(name string, h ReadHandler) {
 	m.register(name, &method{Method: handler.Method{Kind: handler.MethodRead, Quick: true}, read: h})
 }
 
-// OnFreeze registers the hook that returns the application's in-memory state of
-// a session, so that a planned move can transfer it to the next owner. No
-// handler of the session runs from then until OnResume is called: at the next
-// owner, or here if the move fails. Queries may still run, but are not
-// answered.
-//
-// The session stays where it is if the hook returns an error, panics, or takes longer
-// than five seconds.
-func (m *Mux) OnFreeze(hook func(session string, fence Fence) ([]byte, error)) {
-	mustBeNew("OnFreeze", m.onFreeze != nil)
-	m.onFreeze = hook
-}
-
-// OnResume registers the hook that restores the state that OnFreeze returned.
-// It runs before any handler or query of the new epoch runs on this node. If ok
-// is false there is no such state, because the former owner crashed or could
-// not transfer it, and any state that this node still holds for the session is
-// stale. The hook does not run for a session that was opened here, or for a
-// session during whose hook several nodes in a row have crashed. It must return
-// within five seconds.
-func (m *Mux) OnResume(hook func(session string, epoch uint64, live []byte, ok bool)) {
-	mustBeNew("OnResume", m.onResume != nil)
-	m.onResume = hook
-}
-
 // OnAlarm registers the handler of alarms, which [Tx.SetAlarm] sets. It runs at
 // the session's owner, whether or not a client is attached, and takes effect
 // once, even across crashes and moves. Its writes commit together with the
@@ -140,7 +114,7 @@ func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
 // reasons:
 //
 //   - [EndClosed] and [EndExpired]: the session is over.
-//   - [EndMoved]: the session moved to another node as planned, after OnFreeze.
+//   - [EndMoved]: the session moved to another node as planned, after [LiveHooks].Freeze.
 //   - [EndAsleep]: the session was idle, and sleeps; see [Config.SleepAfter].
 //   - [EndLost]: the cluster took the session from this node, because the node seemed dead
 //     or was cut off. A handler whose Context has ended may still run.

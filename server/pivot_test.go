@@ -36,20 +36,22 @@ func (l *liveNode) mux() *server.Mux {
 		l.live[id] = append(l.live[id], p...)
 		return []byte(string(l.live[id])), nil
 	})
-	m.OnFreeze(func(session string, _ server.Fence) ([]byte, error) {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		live := l.live[session]
-		delete(l.live, session)
-		return live, nil
-	})
-	m.OnResume(func(session string, _ uint64, live []byte, ok bool) {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.live[session] = append([]byte(nil), live...)
-		if !ok {
-			l.lost++
-		}
+	server.HandleLiveState(m, server.LiveHooks[[]byte]{
+		Freeze: func(session string, _ server.Fence) ([]byte, error) {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			live := l.live[session]
+			delete(l.live, session)
+			return live, nil
+		},
+		Resume: func(session string, _ uint64, live []byte, ok bool) {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.live[session] = append([]byte(nil), live...)
+			if !ok {
+				l.lost++
+			}
+		},
 	})
 	return m
 }

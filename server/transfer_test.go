@@ -53,20 +53,22 @@ func (b *bulk) mux() *server.Mux {
 		}
 		return []byte("no"), nil
 	})
-	m.OnFreeze(func(session string, _ server.Fence) ([]byte, error) {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		held := live[session]
-		delete(live, session)
-		return held, nil
-	})
-	m.OnResume(func(session string, _ uint64, held []byte, ok bool) {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		live[session] = bytes.Clone(held)
-		if !ok {
-			b.lost++
-		}
+	server.HandleLiveState(m, server.LiveHooks[[]byte]{
+		Freeze: func(session string, _ server.Fence) ([]byte, error) {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			held := live[session]
+			delete(live, session)
+			return held, nil
+		},
+		Resume: func(session string, _ uint64, held []byte, ok bool) {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			live[session] = bytes.Clone(held)
+			if !ok {
+				b.lost++
+			}
+		},
 	})
 	return m
 }

@@ -20,7 +20,7 @@ type Fence struct {
 	Client  string // the client instance's id, 16 bytes; other text if no client library is calling
 	Seq     uint64
 	// Identity is the Name of the client's [Identity]. If there is no calling
-	// client, as in [Mux.OnFreeze], it is the name of the client that opened the
+	// client, as in [LiveHooks].Freeze, it is the name of the client that opened the
 	// session.
 	Identity string
 }

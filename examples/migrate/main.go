@@ -7,7 +7,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -147,21 +146,22 @@ func newMux() *server.Mux {
 		}
 		return fmt.Appendf(nil, "%d committed, %d in memory", n, t.Calls), nil
 	})
-	mux.OnFreeze(func(session string, _ server.Fence) ([]byte, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		t := served[session]
-		delete(served, session)
-		return json.Marshal(t)
-	})
-	mux.OnResume(func(session string, _ uint64, live []byte, ok bool) {
-		mu.Lock()
-		defer mu.Unlock()
-		delete(served, session)
-		var t tally
-		if ok && json.Unmarshal(live, &t) == nil {
-			served[session] = t
-		}
+	server.HandleLiveState(mux, server.LiveHooks[tally]{
+		Freeze: func(session string, _ server.Fence) (tally, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			t := served[session]
+			delete(served, session)
+			return t, nil
+		},
+		Resume: func(session string, _ uint64, t tally, ok bool) {
+			mu.Lock()
+			defer mu.Unlock()
+			delete(served, session)
+			if ok {
+				served[session] = t
+			}
+		},
 	})
 	return mux
 }

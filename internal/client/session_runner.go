@@ -53,10 +53,10 @@ type runner struct {
 	pushed  chan struct{} // closed when it returns; nil unless a goroutine waits
 	// pushLoop wakes ReceivePushes when an event is queued. It is nil unless that function runs.
 	pushLoop chan struct{}
-	onPush  func(Push)
-	onMove  func(Move)
-	onGap   func(Gap)
-	signals signalReceiver
+	onPush   func(Push)
+	onMove   func(Move)
+	onGap    func(Gap)
+	signals  signalReceiver
 }
 
 // clientStream is the client's end of one session stream. Its fields other than

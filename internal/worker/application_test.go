@@ -70,8 +70,12 @@ func (a *testApp) Query(v *handler.View, name string, p []byte) ([]byte, error) 
 	return a.reads[name](v, p)
 }
 func (a *testApp) Freeze(id string, f handler.Fence) ([]byte, error) { return a.onFreeze(id, f) }
-func (a *testApp) Resume(id string, e uint64, live []byte, ok bool)  { a.onResume(id, e, live, ok) }
 func (a *testApp) End(id string, why handler.EndReason)              { a.onEnd(id, why) }
+
+func (a *testApp) Resume(id string, e uint64, live []byte, ok bool) error {
+	a.onResume(id, e, live, ok)
+	return nil
+}
 
 func (a *testApp) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {
 	if string(s.Claims) == guestClaims {

@@ -174,7 +174,7 @@ func (run *handlerRun) runGuardedHandler() (*wire.Write, error) {
 	return run.runHandler()
 }
 
-// beginResume records in the log that the application's OnResume hook is about to run, in case the hook crashes the
+// beginResume records in the log that the application's Resume hook is about to run, in case the hook crashes the
 // node. It returns a function that records the hook's end without waiting. It returns nil if the hook has crashed
 // earlier owners, and must not run again. A nil guard records nothing.
 func (g *crashGuard) beginResume(ctx context.Context) (end func()) {
@@ -193,7 +193,7 @@ func (g *crashGuard) beginResume(ctx context.Context) (end func()) {
 }
 
 // beginEpoch tells the application that this node now owns the session: it passes the live state, if any, to the
-// OnResume hook, and waits for the hook. It reports whether the session's live state was lost. s.mu is not held.
+// Resume hook, and waits for the hook. It reports whether the session's live state was lost. s.mu is not held.
 func (s *session) beginEpoch(res *wire.Result, state live.State) (lost bool) {
 	s.mu.Lock()
 	guard := s.guardFor(res.GetRow())

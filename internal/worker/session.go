@@ -125,7 +125,7 @@ type op struct {
 	// the actor proposes nothing, and continues as if the log had returned that result.
 	local func(*session, *wire.Command) *wire.Result
 	// before, if set, is called with the results ahead of done, and without the session's mutex. The actor waits for
-	// it. It runs the application's hooks that must finish before the session is served, such as OnResume.
+	// it. It runs the application's hooks that must finish before the session is served, such as Resume.
 	before func(*session, []*wire.Result)
 	done   func(*session, []*wire.Result, error)
 	// park keeps the operation queued while the session is frozen for a move. Without park, a freeze drops the

@@ -78,7 +78,7 @@ var features = []feature{
 	{"handle signals", "Mux.HandleSignal", "onSignal", ""},
 	{"send signals", "Tx.SendSignal Tx.SendSignalTo Room.SendSignal Room.SendSignalTo", "tx.sendSignal live.sendSignal live.to", ""},
 	{"give [presence](../guides/signals.md#presence) a type; it works without one", "", "presence", ""},
-	{"keep memory beside the state", "Mux.OnFreeze Mux.OnResume Mux.OnEnd", "memory saveMemory freeMemory tx.memory tx.peekMemory", ""},
+	{"keep memory beside the state", "server.HandleLiveState Mux.OnEnd", "memory saveMemory freeMemory tx.memory tx.peekMemory", ""},
 	{"run a [tick](../guides/ticks.md) that writes no log", "", "tick live.call", ""},
 	{"wrap all handlers in middleware", "Mux.Use", "", ""},
 	{"upgrade the state by versions", "Mux.SetStateVersion", "stateVersion migrate", "SessionType.state_version @migrate"},
@@ -90,6 +90,7 @@ func goAPI() map[string]bool {
 	for name := range map[string]any{
 		"Handle": server.Handle[int, int], "HandleInternal": server.HandleInternal[int, int], "HandleRead": server.HandleRead[int, int],
 		"Key": server.Key[int], "List": server.List[int], "Map": server.Map[int], "Task": server.Task[int, int],
+		"HandleLiveState": server.HandleLiveState[int],
 	} {
 		api["server."+name] = true
 	}

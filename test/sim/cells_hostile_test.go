@@ -31,13 +31,15 @@ func (s *stage) openInSlot(name string, slot uint32) *baton.Session {
 func TestOneUserCannotStopCells(t *testing.T) {
 	var unmovable, arrived atomic.Bool
 	install := func(_ *world, mux *server.Mux) {
-		mux.OnFreeze(func(session string, _ server.Fence) ([]byte, error) {
-			if strings.HasPrefix(session, "unmovable") && unmovable.Load() {
-				return nil, errors.New("it stays")
-			}
-			return nil, nil
+		server.HandleLiveState(mux, server.LiveHooks[[]byte]{
+			Freeze: func(session string, _ server.Fence) ([]byte, error) {
+				if strings.HasPrefix(session, "unmovable") && unmovable.Load() {
+					return nil, errors.New("it stays")
+				}
+				return nil, nil
+			},
+			Resume: func(string, uint64, []byte, bool) {},
 		})
-		mux.OnResume(func(string, uint64, []byte, bool) {})
 		mux.Handle("flood", func(tx *server.Tx, to []byte) ([]byte, error) {
 			return nil, tx.Send(string(to), "receive", make([]byte, wire.BatchBytesMax/2+1))
 		})

@@ -44,19 +44,21 @@ const watchedPrefix = "watched-"
 
 // install adds the probes' handlers to the application of one node. A session's live state is its own id.
 func (p *cellProbes) install(w *world, mux *server.Mux) {
-	mux.OnFreeze(func(session string, _ server.Fence) ([]byte, error) { return []byte(session), nil })
-	mux.OnResume(func(session string, _ uint64, live []byte, ok bool) {
-		switch {
-		case !strings.HasPrefix(session, watchedPrefix):
-		case !ok:
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			p.lostLive = append(p.lostLive, session)
-		case string(live) != session:
-			w.violation("%s has resumed with the live state of %q", session, live)
-		default:
-			p.carried.Add(1)
-		}
+	server.HandleLiveState(mux, server.LiveHooks[[]byte]{
+		Freeze: func(session string, _ server.Fence) ([]byte, error) { return []byte(session), nil },
+		Resume: func(session string, _ uint64, live []byte, ok bool) {
+			switch {
+			case !strings.HasPrefix(session, watchedPrefix):
+			case !ok:
+				p.mu.Lock()
+				defer p.mu.Unlock()
+				p.lostLive = append(p.lostLive, session)
+			case string(live) != session:
+				w.violation("%s has resumed with the live state of %q", session, live)
+			default:
+				p.carried.Add(1)
+			}
+		},
 	})
 	// count-up records a caller's rising numbers. A handler may run without being committed, so it keeps a fault in the state.
 	mux.Handle("count-up", func(tx *server.Tx, call []byte) ([]byte, error) {

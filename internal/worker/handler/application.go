@@ -31,8 +31,8 @@ type Application interface {
 	Freeze(session string, fence Fence) ([]byte, error)
 	// Resume gives the application the live state that Freeze has returned, before any handler runs in the given epoch.
 	// If ok is false, the live state was lost, as in a crash. Resume is not called for the epoch in which a session is
-	// opened.
-	Resume(session string, epoch uint64, live []byte, ok bool)
+	// opened. An error means that the application cannot use the live state, which then counts as lost.
+	Resume(session string, epoch uint64, live []byte, ok bool) error
 	// End tells the application that this node no longer owns a session.
 	End(session string, why EndReason)
 }

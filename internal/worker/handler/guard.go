@@ -37,7 +37,7 @@ func (g *Guard) CheckMessage(to, method string, payload []byte) error {
 // CallFreezeHook calls Application.Freeze, and returns the session's encoded live state. A panic is returned as
 // HANDLER_PANIC.
 func (g *Guard) CallFreezeHook(fence Fence) (live []byte, err error) {
-	defer g.RecoverPanic("OnFreeze", &err)
+	defer g.RecoverPanic("Freeze", &err)
 	if live, err = g.Freeze(fence.Session, fence); err != nil {
 		code, text := ClassifyError(err)
 		return nil, wire.Errorf(code, "the application's freeze hook refused: %s", text)
@@ -46,13 +46,16 @@ func (g *Guard) CallFreezeHook(fence Fence) (live []byte, err error) {
 }
 
 // CallResumeHook calls Application.Resume, and reports whether the application has accepted the live state. The result
-// is false if the application has no such hook, or if the hook panics.
+// is false if the application has no such hook, or if the hook fails or panics.
 func (g *Guard) CallResumeHook(session string, epoch uint64, live []byte, ok bool) bool {
 	if !g.Hooks().Resume {
 		return false
 	}
-	defer g.RecoverPanic("OnResume", new(error))
-	g.Resume(session, epoch, live, ok)
+	defer g.RecoverPanic("Resume", new(error))
+	if err := g.Resume(session, epoch, live, ok); err != nil {
+		g.Log.Error("the live state of a session is lost", "session", session, "err", err)
+		return false
+	}
 	return true
 }
 

@@ -184,7 +184,7 @@ func (l *Table) BeginEpoch(res *wire.Result, live State, beginResume func(contex
 	}
 	end := beginResume(l.ctx)
 	if end == nil {
-		l.cfg.App.Log.Error("OnResume does not run: node after node was lost while it ran", "session", row.GetId())
+		l.cfg.App.Log.Error("the Resume hook does not run: node after node was lost while it ran", "session", row.GetId())
 		return true
 	}
 	if !l.runResumeHook(h, row.GetId(), live.Data, live.Present, end) {
@@ -264,7 +264,7 @@ func (l *Table) Unfreeze(m *wire.Migration, state State) {
 }
 
 // runResumeHook calls Application.Resume, and reports whether it returned in time
-// and without a panic.
+// and without an error or a panic.
 func (l *Table) runResumeHook(h *holding, session string, live []byte, ok bool, returned func()) bool {
 	var took bool
 	hook := func() {

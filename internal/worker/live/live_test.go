@@ -28,9 +28,10 @@ func (a *app) Hooks() handler.Hooks                         { return handler.Hoo
 func (a *app) Freeze(string, handler.Fence) ([]byte, error) { return a.freeze() }
 func (a *app) End(_ string, why handler.EndReason)          { a.calls <- "end " + string(why) }
 
-func (a *app) Resume(_ string, _ uint64, live []byte, ok bool) {
+func (a *app) Resume(_ string, _ uint64, live []byte, ok bool) error {
 	a.calls <- fmt.Sprintf("resume %q %v", live, ok)
 	a.resume()
+	return nil
 }
 
 func (a *app) want(t *testing.T, want ...string) {

@@ -14,7 +14,7 @@ type Event struct {
 	Session string // may be empty
 }
 
-// Unfrozen is the Kind of an Event for a session that the node has ceased to own without OnFreeze.
+// Unfrozen is the Kind of an Event for a session that the node has ceased to own without its Freeze hook.
 const Unfrozen = "unfrozen"
 
 // Send reports the event at a socket, and returns when the receiver has handled it.

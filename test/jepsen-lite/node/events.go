@@ -17,11 +17,13 @@ func reportEvents(cfg *server.Config, socket string) {
 	cfg.Log = slog.New(commitReporter{cfg.Log.Handler(), send})
 
 	var frozen sync.Map
-	cfg.Mux.OnFreeze(func(session string, _ server.Fence) ([]byte, error) {
-		frozen.Store(session, true)
-		return []byte(session), nil
+	server.HandleLiveState(cfg.Mux, server.LiveHooks[[]byte]{
+		Freeze: func(session string, _ server.Fence) ([]byte, error) {
+			frozen.Store(session, true)
+			return []byte(session), nil
+		},
+		Resume: func(session string, _ uint64, _ []byte, _ bool) { frozen.Delete(session) },
 	})
-	cfg.Mux.OnResume(func(session string, _ uint64, _ []byte, _ bool) { frozen.Delete(session) })
 	cfg.Mux.OnEnd(func(session string, why server.EndReason) {
 		if _, ok := frozen.LoadAndDelete(session); !ok && (why == server.EndMoved || why == server.EndLost) {
 			send(control.Unfrozen, session)
