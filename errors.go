@@ -10,6 +10,9 @@ import (
 // Error is an error with a code. Every error that Baton returns, except a [GapError], has one in
 // its chain: get it with errors.As, or test it with errors.Is and one of the Err values, or with
 // [CodeOf]. Never compare its text.
+//
+// If a request ends because its context has ended, the error also matches [context.Canceled] or
+// [context.DeadlineExceeded]. That holds for the packages server and admin too.
 type Error struct {
 	Code    Code
 	Message string // for people

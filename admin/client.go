@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -48,7 +49,10 @@ type Client struct {
 
 // Dial loads the operator's certificate and returns a Client. It connects to no node, so it
 // succeeds while the cluster is down.
-func Dial(_ context.Context, cfg Config) (*Client, error) {
+func Dial(ctx context.Context, cfg Config) (*Client, error) {
+	if err := ctxerr.Check(ctx); err != nil {
+		return nil, err
+	}
 	if len(cfg.Addrs) == 0 {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "no management address is given: use --addr HOST:PORT")
 	}
@@ -186,9 +190,10 @@ func (a *Client) tryNodes(ctx context.Context, send func(addr string) (repeatabl
 		}
 	}
 	if nodeErr == nil {
-		return fmt.Errorf("%w from %s; --addr and BATON_ADDR name the nodes to ask: %w", ErrNoAnswer, strings.Join(a.cfg.Addrs, ", "), err)
+		err = fmt.Errorf("%w from %s; --addr and BATON_ADDR name the nodes to ask: %w", ErrNoAnswer, strings.Join(a.cfg.Addrs, ", "), err)
+		return ctxerr.Wrap(ctx, err)
 	}
-	return NoLeader(nodeErr)
+	return ctxerr.Wrap(ctx, NoLeader(nodeErr))
 }
 
 // Status returns the state of the cluster and its nodes.

@@ -469,17 +469,17 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		}
 		return classifyStartError(toUsageError(err, "baton start"))
 	}
-	go p.reloadOnHangup(node, hangups)
+	go p.reloadOnHangup(ctx, node, hangups)
 	recordLocalNode(&p.console, s, node, log)
 	return p.serveNode(ctx, s, node)
 }
 
 // reloadOnHangup reloads the node's certificates and keys after each SIGHUP, until the node stops.
-func (p *program) reloadOnHangup(node *server.Node, hangups <-chan os.Signal) {
+func (p *program) reloadOnHangup(ctx context.Context, node *server.Node, hangups <-chan os.Signal) {
 	for {
 		select {
 		case <-hangups:
-			if node.Reload() == nil { // the node logs errors as warnings
+			if node.Reload(ctx) == nil { // the node logs errors as warnings
 				p.console.logf("SIGHUP: certificates and keys were reloaded")
 			}
 		case <-node.Done():

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/node/access"
 )
 
@@ -21,7 +22,7 @@ func (n *Node) Access() *Access { return n.access }
 // Clients lists the callers that f selects: attached clients, listeners, event streams and apps, and those that have
 // sent an HTTP request within the last minute.
 func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.ClientList, error) {
-	return a.service.Clients(ctx, f)
+	return ctxerr.Do(ctx, func() (admin.ClientList, error) { return a.service.Clients(ctx, f) })
 }
 
 // Disconnect ends the connections of the clients that req selects, and revokes their credentials:
@@ -32,7 +33,7 @@ func (a *Access) Clients(ctx context.Context, f admin.ClientFilter) (admin.Clien
 // a missing session, unless an identity is given; TOO_MANY if the cluster has
 // 262,144 revocations.
 func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (admin.Disconnected, error) {
-	return a.service.Disconnect(ctx, req)
+	return ctxerr.Do(ctx, func() (admin.Disconnected, error) { return a.service.Disconnect(ctx, req) })
 }
 
 // ReplaceSecret gives a session a new secret, and returns it. All the session's
@@ -42,17 +43,17 @@ func (a *Access) Disconnect(ctx context.Context, req admin.DisconnectRequest) (a
 // errors for a missing session, and CHANGE_MISMATCH if another replacement came
 // first.
 func (a *Access) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretRequest) (admin.ReplacedSecret, error) {
-	return a.service.ReplaceSecret(ctx, req)
+	return ctxerr.Do(ctx, func() (admin.ReplacedSecret, error) { return a.service.ReplaceSecret(ctx, req) })
 }
 
 // Revocations returns a page of up to 1,000 revocations, ordered by session and
 // identity, starting after the given key. The zero key selects the first page.
 func (a *Access) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
-	return a.service.Revocations(ctx, after)
+	return ctxerr.Do(ctx, func() ([]admin.Revocation, error) { return a.service.Revocations(ctx, after) })
 }
 
 // LiftRevocation removes a revocation, so that the credentials which it covered are accepted
 // again. It reports whether the revocation existed.
 func (a *Access) LiftRevocation(ctx context.Context, key admin.RevocationKey) (bool, error) {
-	return a.service.LiftRevocation(ctx, key)
+	return ctxerr.Do(ctx, func() (bool, error) { return a.service.LiftRevocation(ctx, key) })
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/access"
@@ -17,8 +18,10 @@ import (
 // Migrate moves a session to another node. target is that node's name or id, or
 // empty to let the cluster choose.
 func (n *Node) Migrate(ctx context.Context, session, target string) (admin.MigrationInfo, error) {
-	info, err := n.operator.Migrate(ctx, admin.MigrateRequest{Session: session, To: target, By: "node " + n.cfg.Name})
-	return info, admin.NoLeader(err)
+	return ctxerr.Do(ctx, func() (admin.MigrationInfo, error) {
+		info, err := n.operator.Migrate(ctx, admin.MigrateRequest{Session: session, To: target, By: "node " + n.cfg.Name})
+		return info, admin.NoLeader(err)
+	})
 }
 
 // Connections lists this node's connections, oldest first.

@@ -135,7 +135,7 @@ func TestReloadUsesARenewedCertificate(t *testing.T) {
 	defer n.Close()
 	former := shownCert(t, n.MgmtAddr())
 	rig.Must(t, pki.Renew(filepath.Join(dir, "pki"), n.Name()))
-	_ = n.Reload() // it also reports the deleted files of other tests
+	_ = n.Reload(t.Context()) // it also reports the deleted files of other tests
 	if bytes.Equal(shownCert(t, n.MgmtAddr()), former) {
 		t.Error("the node shows its former certificate")
 	}

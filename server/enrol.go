@@ -5,6 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 )
@@ -35,7 +36,7 @@ func Enrolled(dir, name string) bool { return pki.Enrolled(dir, name) }
 // TOKEN_USED, TOKEN_EXPIRED, TOKEN_REVOKED, TOKEN_WRONG_NAME, TOKEN_WRONG_CLUSTER,
 // NAME_IN_USE, NO_AUTHORITY.
 func Enrol(ctx context.Context, cfg EnrolConfig) error {
-	return recovery.Enrol(ctx, recovery.EnrolConfig{
+	err := recovery.Enrol(ctx, recovery.EnrolConfig{
 		Token:   cfg.Token,
 		Addrs:   cfg.Addrs,
 		Name:    cfg.Name,
@@ -45,4 +46,5 @@ func Enrol(ctx context.Context, cfg EnrolConfig) error {
 		Network: cfg.Network,
 		Clock:   cfg.Clock,
 	})
+	return ctxerr.Wrap(ctx, err)
 }

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/access"
@@ -52,7 +53,7 @@ func (n *Node) ListSessions(ctx context.Context, o ListOptions) (ids []string, m
 	}
 	limit := cmp.Or(o.Limit, listLimitDefault)
 	o.Limit = limit + 1
-	pages, err := n.listInAllCells(ctx, o)
+	pages, err := ctxerr.Do(ctx, func() ([]cellPage, error) { return n.listInAllCells(ctx, o) })
 	if err != nil {
 		return nil, false, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/cluster/repair"
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/gctune"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
@@ -140,7 +141,12 @@ type Node struct {
 // fetches that of another node, and keeps its id.
 //
 // With a Config that has only a Mux, the node is embedded: see [Config].
-func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
+func Open(ctx context.Context, cfg Config) (*Node, error) {
+	return ctxerr.Do(ctx, func() (*Node, error) { return openOrRepair(ctx, cfg) })
+}
+
+// openOrRepair opens a node. If its files are damaged, it replaces them, and tries again.
+func openOrRepair(ctx context.Context, cfg Config) (_ *Node, err error) {
 	var embedded *embedding
 	if cfg.isEmbedded() {
 		if embedded, err = embed(&cfg); err != nil {

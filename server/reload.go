@@ -1,8 +1,10 @@
 package server
 
 import (
+	"context"
 	"errors"
 
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -13,8 +15,22 @@ import (
 // SIGHUP. The authority's certificate and the cluster key are read only at the start.
 //
 // If a file or URL cannot be loaded, its former content stays in use, and Reload returns BAD_REQUEST
-// with all causes after it has loaded the other sources.
-func (n *Node) Reload() error {
+// with all causes after it has loaded the other sources. If ctx ends first, Reload returns, and the loading goes on.
+func (n *Node) Reload(ctx context.Context) error {
+	if err := ctxerr.Check(ctx); err != nil {
+		return err
+	}
+	done := make(chan error, 1)
+	go func() { done <- n.reload() }()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the reload has not finished: %w", ctx.Err())
+	}
+}
+
+func (n *Node) reload() error {
 	loaded, errs := livefile.ReloadAll()
 	if _, err := n.identity.Refresh(); err != nil {
 		errs = append(errs, err)

@@ -25,7 +25,7 @@ func Run(ctx context.Context, cfg Config) error {
 	for {
 		select {
 		case <-hangups:
-			_ = node.Reload() // it logs its errors
+			_ = node.Reload(ctx) // it logs its errors
 		case <-ctx.Done():
 			stop() // from here on a signal ends the process
 			return node.Shutdown(context.Background())

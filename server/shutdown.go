@@ -1,12 +1,14 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -29,8 +31,10 @@ const (
 
 // Shutdown moves the node's sessions to other nodes, lets its tasks finish for
 // Config.TaskGrace, transfers leadership and stops, as Close does. The node stays a voter: restarted on the same data, it
-// is the same node. If ctx ends first, Shutdown stops the node anyway and
-// returns ctx's error. It also stops the node with sessions remaining if no
+// is the same node. If ctx ends first, Shutdown stops the node anyway and returns ctx's error. It still takes up to ten
+// seconds to transfer leadership and to notify the other nodes.
+//
+// Shutdown also stops the node with sessions remaining if no
 // other node can take them, if an operator cancels the drain, or if no session
 // leaves for half a minute. The remaining sessions are reassigned, as after a
 // crash, and nothing is lost.
@@ -68,11 +72,8 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		server.Drain(ctx.Done())
 	}
 	n.takeLastSnapshot(ctx)
-	cerr := n.Close()
-	if err == nil {
-		err = cerr
-	}
-	return err
+	err = cmp.Or(ctxerr.Wrap(ctx, err), ctx.Err())
+	return cmp.Or(err, n.Close())
 }
 
 // takeLastSnapshot saves the next start the work of applying the log.
@@ -165,7 +166,12 @@ func awaitHandlers(w *worker.Worker, clock env.Clock, log *slog.Logger) {
 // If ctx ends first, the node remains in the cluster and is draining. After any other error
 // nothing has changed. Errors: NO_TARGET if there is no other node, QUORUM_AT_RISK if its vote
 // is needed, and JOB_NOT_DONE if its drain was canceled or no session moved for half a minute.
-func (n *Node) Leave(ctx context.Context) error { return n.departure.Leave(ctx) }
+func (n *Node) Leave(ctx context.Context) error {
+	if err := ctxerr.Check(ctx); err != nil {
+		return err
+	}
+	return ctxerr.Wrap(ctx, n.departure.Leave(ctx))
+}
 
 // Left reports whether the node has left the cluster: see Leave.
 func (n *Node) Left() bool { return n.departure.HasLeft() }

@@ -227,9 +227,9 @@ func (t *TaskCtx) Emit(v any) error {
 
 // Call runs a method of the task's own session, also an internal one, after the values that were emitted before. It takes
 // effect once, or fails with [baton.CodeTaskSuperseded] if the task was cancelled or a later attempt has begun. That
-// attempt does not know of the call, unless it looks at the session. The call ends with t, whatever ctx is.
-func (t *TaskCtx) Call(_ context.Context, method string, payload []byte) (baton.Reply, error) {
-	reply, err := t.attempt.Call(method, payload)
+// attempt does not know of the call, unless it looks at the session. The call ends with ctx, and with t.
+func (t *TaskCtx) Call(ctx context.Context, method string, payload []byte) (baton.Reply, error) {
+	reply, err := t.attempt.Call(ctx, method, payload)
 	return baton.Reply{Payload: reply}, err
 }
 

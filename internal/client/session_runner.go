@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -77,6 +78,9 @@ func (cs *clientStream) gotPackets() bool {
 
 // newSession makes a session and waits until it is attached.
 func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, error) {
+	if err := ctxerr.Check(ctx); err != nil {
+		return nil, err
+	}
 	id, secret, open, listen := want.session, want.secret, want.open, want.listen
 	if err := wire.CheckSecret(secret); err != nil && !want.login {
 		return nil, err
@@ -87,7 +91,7 @@ func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, 
 	}
 	credentials, err := c.fetchCredentials(ctx, id)
 	if err != nil {
-		return nil, err
+		return nil, ctxerr.Wrap(ctx, err)
 	}
 	secret = bytes.Clone(secret) // the caller may reuse its memory
 	if open != nil {

@@ -112,7 +112,7 @@ func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, er
 			x.conn.send(a, page)
 			continue
 		case m.Type == "call":
-			reply, err := a.Call(m.Name, m.Value)
+			reply, err := a.Call(a, m.Name, m.Value)
 			x.conn.send(a, encodeReply(x.id, reply, err))
 			continue
 		case m.Type == "emit":

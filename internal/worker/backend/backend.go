@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/gopool"
 	"github.com/baton-cluster/baton/internal/measure/meter"
@@ -92,7 +93,7 @@ func CheckMethod(method string) error {
 // Query runs a read-only method on a session, and returns its reply.
 func (c *Caller) Query(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 	resp, err := c.query(ctx, Request{Session: session, Method: method, Payload: payload})
-	return resp.Payload, err
+	return resp.Payload, ctxerr.Wrap(ctx, err)
 }
 
 func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
@@ -145,7 +146,8 @@ type SessionOptions struct {
 
 // OpenSession opens a session, and returns its id and secret.
 func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, secret []byte, err error) {
-	return c.OpenSessionFor(ctx, o, nil, nil)
+	id, secret, err = c.OpenSessionFor(ctx, o, nil, nil)
+	return id, secret, ctxerr.Wrap(ctx, err)
 }
 
 // OpenSessionFor opens a session on behalf of an authorized client or back end, and returns the session's id and
@@ -194,7 +196,7 @@ func (c *Caller) OpenSessionFor(
 
 // CloseSession closes a session. A retry never closes a later session of the same id.
 func (c *Caller) CloseSession(ctx context.Context, session string) error {
-	return c.CloseLife(ctx, session, wire.Life{})
+	return ctxerr.Wrap(ctx, c.CloseLife(ctx, session, wire.Life{}))
 }
 
 // CloseLife closes a session. An id can be opened again after its session has ended, so the parameter life says which

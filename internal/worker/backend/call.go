@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -80,7 +81,7 @@ func (o *ownerCount) countBefore(loc *wire.Location) uint32 {
 // because each call blocks its goroutine.
 func (c *Caller) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 	resp, err := c.call(ctx, Request{Session: session, Method: method, Payload: payload})
-	return resp.Payload, err
+	return resp.Payload, ctxerr.Wrap(ctx, err)
 }
 
 func (c *Caller) call(ctx context.Context, req Request) (Response, error) {

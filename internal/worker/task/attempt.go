@@ -3,11 +3,13 @@ package task
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
@@ -67,7 +69,8 @@ func (a *Attempt) SaveCheckpoint(value []byte) error {
 
 // Call commits the attempt's queued outputs, and then calls a method of the task's session. The call takes effect once.
 // Call fails like backend.Caller.Call, and with TASK_SUPERSEDED if the task was cancelled or a later attempt has begun.
-func (a *Attempt) Call(method string, payload []byte) ([]byte, error) {
+// It ends with ctx, and with the attempt.
+func (a *Attempt) Call(ctx context.Context, method string, payload []byte) ([]byte, error) {
 	if len(payload) > wire.ValueBytesMax {
 		return nil, wire.Errorf(
 			wire.Code_VALUE_TOO_LARGE,
@@ -80,10 +83,32 @@ func (a *Attempt) Call(method string, payload []byte) ([]byte, error) {
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the name of a method must be UTF-8")
 	}
-	if err := cmp.Or(context.Cause(a), a.reporter.flushOutputs()); err != nil {
+	if err := cmp.Or(context.Cause(a), ctxerr.Check(ctx)); err != nil {
 		return nil, err
 	}
-	return a.reporter.cfg.Call(a, a.Session, wire.TaskCallMethod, call)
+	if err := a.awaitOutputs(ctx); err != nil {
+		return nil, err
+	}
+	both, cancel := context.WithCancel(a) // the attempt's context has the trace
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	reply, err := a.reporter.cfg.Call(both, a.Session, wire.TaskCallMethod, call)
+	if errors.Is(err, context.Canceled) && ctx.Err() != nil { // ctx may have ended by its deadline
+		return nil, wire.AsError(err).WithCause(ctx.Err())
+	}
+	return reply, err
+}
+
+// awaitOutputs commits the attempt's queued outputs. If ctx ends first, it returns, and the commit goes on.
+func (a *Attempt) awaitOutputs(ctx context.Context) error {
+	flushed := make(chan error, 1)
+	go func() { flushed <- a.reporter.flushOutputs() }()
+	select {
+	case err := <-flushed:
+		return err
+	case <-ctx.Done():
+		return cmp.Or(context.Cause(a), ctxerr.Check(ctx))
+	}
 }
 
 // Read implements handler.Reader. Each read is a query of the session's current owner. It fails with TASK_SUPERSEDED

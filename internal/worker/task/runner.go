@@ -189,13 +189,19 @@ func (r *Runner) Close() {
 	}
 	clear(r.began)
 	r.mu.Unlock()
-	r.cancel(wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is stopping; the task continues on another node"))
+	r.cancel(errStopping)
 }
 
+// The reasons for which an attempt is cut off. Each matches the error that the attempt's context then has.
 var (
-	errSuperseded = wire.Errorf(wire.Code_TASK_SUPERSEDED, "the task was cancelled, or a later attempt has begun")
-	errTimedOut   = wire.Errorf(wire.Code_TASK_LOST, "the attempt has timed out")
+	errStopping   = cancelledBy(wire.Code_SHUTTING_DOWN, "the node is stopping; the task continues on another node")
+	errSuperseded = cancelledBy(wire.Code_TASK_SUPERSEDED, "the task was cancelled, or a later attempt has begun")
+	errTimedOut   = &wire.Error{Code: wire.Code_TASK_LOST, Message: "the attempt has timed out", Cause: context.DeadlineExceeded}
 )
+
+func cancelledBy(code wire.Code, message string) error {
+	return &wire.Error{Code: code, Message: message, Cause: context.Canceled}
+}
 
 // runAttempt runs the task's function and reports its result.
 func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {

@@ -1,0 +1,96 @@
+package application
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+)
+
+// wantContextErrors runs a request that gets no response, with contexts that end before and during it.
+func wantContextErrors(t *testing.T, what string, request func(context.Context) error) {
+	check := func(ctx context.Context, want, other error) {
+		if err := request(ctx); !errors.Is(err, want) || errors.Is(err, other) || baton.CodeOf(err) != baton.CodeDeadlineExceeded {
+			t.Errorf("%s: %v, want %v", what, err, want)
+		}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	time.AfterFunc(time.Second, cancel)
+	check(ctx, context.Canceled, context.DeadlineExceeded)
+	check(ctx, context.Canceled, context.DeadlineExceeded)
+
+	ctx, cancel = context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	check(ctx, context.DeadlineExceeded, context.Canceled)
+}
+
+func TestRequestsEndWithTheirContext(t *testing.T) {
+	var c counter
+	var release chan none
+	hang := baton.Method[none, none]("hang")
+	callHang := func(s baton.Caller) func(context.Context) error {
+		return func(ctx context.Context) error {
+			_, err := hang.Call(ctx, s, none{})
+			return err
+		}
+	}
+	queryHang := func(s baton.Caller) func(context.Context) error {
+		return func(ctx context.Context) error {
+			_, err := hang.Query(ctx, s, none{})
+			return err
+		}
+	}
+	register := func(mux *server.Mux) {
+		server.HandleRead(mux, hang, func(*server.View, none) (none, error) { return <-release, nil })
+		c.register(func(task *server.TaskCtx, _ int) (string, error) {
+			wantContextErrors(t, "a task's call", callHang(task))
+			return "done", nil
+		})(mux)
+	}
+	run(t, register, func(t *testing.T, a *app) {
+		release = make(chan none)
+		wantContextErrors(t, "a client's call", callHang(a.open("1")))
+		wantContextErrors(t, "a client's query", queryHang(a.open("2")))
+		wantContextErrors(t, "a node's query", queryHang(a.Backend().Session(a.open("3").ID())))
+		wantContextErrors(t, "a node's call", callHang(a.Backend().Session(a.open("4").ID())))
+		a.do(a.open("5"), c.start(0))
+		a.Advance(3 * time.Second)
+		close(release)
+		a.AwaitTasks("5")
+		a.wantJournal("5", "done ok")
+	})
+}
+
+func TestCancelledContextOpensNoSession(t *testing.T) {
+	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, byClient := a.Client("ada").Open(ctx, baton.OpenOptions{ID: "s"})
+		_, _, byNode := a.Backend().OpenSession(ctx, server.SessionOptions{ID: "s"})
+		if !errors.Is(byClient, context.Canceled) || !errors.Is(byNode, context.Canceled) || a.Owner("s") != "" {
+			t.Errorf("got %v and %v, and the owner %q", byClient, byNode, a.Owner("s"))
+		}
+	})
+}
+
+func TestErrorsOfATaskMatchItsContext(t *testing.T) {
+	var c counter
+	work := func(task *server.TaskCtx, _ int) (string, error) {
+		<-task.Done()
+		if err := task.Emit(1); !errors.Is(err, task.Err()) {
+			t.Errorf("%v does not match %v", err, task.Err())
+		}
+		return "", nil
+	}
+	run(t, c.register(work, server.TaskTimeout(time.Minute)), func(t *testing.T, a *app) {
+		s := a.open("s")
+		a.do(s, c.start(0))
+		a.Advance(90 * time.Second)
+		rig.Must(t, s.Close(t.Context()))
+		a.Advance(time.Second)
+	})
+}
