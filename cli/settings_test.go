@@ -56,6 +56,10 @@ func TestFirstValues(t *testing.T) {
 		t.Errorf("%+v, with the warnings %q", c, warnings)
 	}
 
+	if !c.TuneGC {
+		t.Error("`baton start` does not tune the garbage collector")
+	}
+
 	// A retired flag wins, and stays the node's own value.
 	c, warnings, err = configOf("--set replace-dead-after=1m,byte-budget=1GiB --replace-dead-after=1h --byte-budget=2GiB")
 	rig.Must(t, err)

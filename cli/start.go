@@ -519,6 +519,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 		SleepAfter:       s.sleepAfter,
 		DiskBudget:       s.diskBudget,
 		MemoryLimit:      s.memory,
+		TuneGC:           true,
 		Web:              s.webConfig(p.page),
 		OnKill:           func() { os.Exit(killedCode) },
 		NonVoter:         !slices.Contains(s.roles, "server"),

@@ -7,8 +7,6 @@
 //	node, err := server.Open(ctx, server.Config{Mux: mux})
 //
 // Package baton is the client, and package admin operates a cluster.
-//
-// An open node makes the garbage collector of its process run more often: see Config.NoGCTuning.
 package server
 
 import (
@@ -136,12 +134,11 @@ type Config struct {
 	// NoSpreading keeps this node, while it leads, from moving sessions to nodes that have less than
 	// their share, such as new and restarted nodes. Set it alike on all nodes.
 	NoSpreading bool
-	// NoGCTuning leaves the garbage collector alone. Otherwise, while the node is open, the whole
-	// process collects whenever its heap has grown by 15 % or 40 MiB, whichever is more, instead of
-	// by 100 %. That takes processor time, and keeps the memory near ByteBudget. There is no tuning
-	// either if the environment sets GOGC or GOMEMLIMIT, or the program has called
-	// debug.SetGCPercent or debug.SetMemoryLimit.
-	NoGCTuning bool
+	// TuneGC makes the whole process collect garbage, while the node is open, whenever its heap has
+	// grown by 15 % or 40 MiB, whichever is more, instead of by 100 %. That takes processor time, and
+	// keeps the memory near ByteBudget. It has no effect if the environment sets GOGC or GOMEMLIMIT,
+	// or the program has called debug.SetGCPercent or debug.SetMemoryLimit. Package cli sets it.
+	TuneGC bool
 	// ConfirmedReads makes this node confirm every query with a majority of the
 	// voters, instead of answering under its lease. Leases assume that clock
 	// drift is bounded and that the boot-time clock never stops. Set it on every

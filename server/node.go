@@ -179,7 +179,7 @@ func openOrRepair(ctx context.Context, cfg Config) (_ *Node, err error) {
 func openNode(ctx context.Context, cfg Config, embedded *embedding) (*Node, error) {
 	n := &Node{cfg: cfg, embedding: embedded, stopped: make(chan struct{})}
 	n.afterClose.add(n.embedding.removeTempDir)
-	if !n.cfg.NoGCTuning {
+	if n.cfg.TuneGC {
 		n.afterClose.add(gctune.Start())
 	}
 	n.services = peer.NewServices()

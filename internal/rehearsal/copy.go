@@ -94,6 +94,7 @@ func (c *Copy) Start(ctx context.Context) error {
 				PKI:          cell.PKI,
 				UserAddr:     net.JoinHostPort(loopback, "0"),
 				MgmtAddr:     cell.MgmtAddr,
+				TuneGC:       true,
 				Join:         c.addrs(),
 				TargetVoters: 1,
 				Mux:          server.NewMux(),
