@@ -1,10 +1,15 @@
 package baton_test
 
 import (
+	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -36,5 +41,19 @@ func TestDialKeepsTheCause(t *testing.T) {
 	_, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: []string{"127.0.0.1:1"}, PKI: t.TempDir()})
 	if !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Dial without ca.crt: %v is not fs.ErrNotExist", err)
+	}
+}
+
+func TestDialSaysThatUDPMayBeBlocked(t *testing.T) {
+	firewall, err := net.ListenPacket("udp", "127.0.0.1:0") // it drops every packet
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer firewall.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	_, err = baton.Dial(ctx, baton.ClientConfig{Addrs: []string{firewall.LocalAddr().String()}, TLS: &tls.Config{}})
+	if !errors.Is(err, baton.ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "blocks UDP") {
+		t.Errorf("Dial: %v", err)
 	}
 }

@@ -215,7 +215,8 @@ func (c *Client) connect(ctx context.Context) error {
 		if ctx.Err() != nil {
 			e := wire.Errorf(
 				wire.Code_UNAVAILABLE,
-				"none of %v answered: %v; check that the addresses are user ports of a running cluster",
+				"none of %v answered: %v; check that the addresses are user ports of a running cluster, "+
+					"and that no firewall or proxy blocks UDP, which this client needs for QUIC",
 				c.cfg.Addrs,
 				last,
 			)
