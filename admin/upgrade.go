@@ -1,6 +1,18 @@
 package admin
 
-import "context"
+import (
+	"context"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// FeatureLevel is the newest version of log and snapshots that this build reads. A cluster writes that version after
+	// [Client.FinalizeUpgrade].
+	FeatureLevel = wire.FeatureLevel
+	// WireVersion is the version of the protocols on the user and management ports.
+	WireVersion = wire.Version
+)
 
 // Upgrade is the result of FinalizeUpgrade. From equals To if there was nothing to finalize.
 type Upgrade struct {

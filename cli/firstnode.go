@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
 )
@@ -19,16 +20,15 @@ import (
 // defaultVoters is the number of voters until the setting target-voters has a value.
 const defaultVoters = 3
 
-// checkFounding calls server.CheckFounding.
+// checkFounding calls recovery.CheckFounding.
 func (s *startFlags) checkFounding(ctx context.Context, con *console) error {
-	backups, _ := s.backup.config() // the flags were validated
-	return server.CheckFounding(
-		ctx,
-		server.Config{Data: s.data, PKI: s.pki, MgmtAddr: s.mgmtAddr, Join: s.join, Backups: backups},
-		func(d time.Duration) {
-			con.logf("the data directory is empty: listening for %v, in case this machine belongs to a cluster already", d)
-		},
-	)
+	node := recovery.FoundingConfig{Data: s.data, PKI: s.pki, MgmtAddr: s.mgmtAddr, Join: s.join}
+	if backups, _ := s.backup.config(); backups != nil { // the flags were validated
+		node.Backups = backups.To
+	}
+	return recovery.CheckFounding(ctx, node, func(d time.Duration) {
+		con.logf("the data directory is empty: listening for %v, in case this machine belongs to a cluster already", d)
+	})
 }
 
 // obtainCertificate gives a node its certificate at its first start: from a new authority with

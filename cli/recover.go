@@ -11,11 +11,11 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/env/fileowner"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 )
 
 func newRecoverCmd(con *console) *cobra.Command {
-	var c server.NewCluster
+	var c recovery.NewCluster
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "recover",
@@ -34,9 +34,9 @@ func newRecoverCmd(con *console) *cobra.Command {
 	addNewClusterFlags(cmd, &c)
 	cmd.Flags().BoolVar(&yes, "yes", false, "the majority is permanently lost: do it")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
-		var out server.Recovery
+		var out recovery.Recovery
 		err := untilInterrupted(ctx, func() (err error) { // a recovery may end at any point
-			out, err = server.Recover(c, !yes)
+			out, err = recovery.Recover(c, !yes)
 			return err
 		})
 		if errors.Is(err, errInterrupted) {

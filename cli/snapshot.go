@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
@@ -44,14 +44,14 @@ func newSnapshotCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-func printBackupText(w io.Writer, info server.SnapshotInfo) {
+func printBackupText(w io.Writer, info recovery.SnapshotInfo) {
 	printSnapshotText(w, info)
 	if n := len(info.OtherCells); n > 0 {
 		fmt.Fprintf(w, "\nthe backup is complete: %d cells, and each slot is in exactly one\n", n+1)
 	}
 }
 
-func printSnapshotText(w io.Writer, i server.SnapshotInfo) {
+func printSnapshotText(w io.Writer, i recovery.SnapshotInfo) {
 	if i.Cell != "" {
 		fmt.Fprintf(w, "cell         %s\nslots        %s\n", i.Cell, cmp.Or(strings.Join(i.Slots, ", "), "none"))
 	}
@@ -138,14 +138,14 @@ func newSnapshotInspectCmd(con *console) *cobra.Command {
 }
 
 // inspect verifies and describes the backup at source.
-func (s *sourceFlags) inspect(ctx context.Context, con *console, source string) (info server.SnapshotInfo, err error) {
+func (s *sourceFlags) inspect(ctx context.Context, con *console, source string) (info recovery.SnapshotInfo, err error) {
 	a, err := s.openArchive(ctx, source)
 	if err != nil {
 		return info, err
 	}
 	if a == nil {
 		err = s.open(ctx, con, source, func(b openedBackup) (err error) {
-			info, err = server.InspectSnapshot(b, b.keys...)
+			info, err = recovery.InspectSnapshot(b, b.keys...)
 			info.Bytes = cmp.Or(info.Bytes, b.bytes)
 			return err
 		})
@@ -157,7 +157,7 @@ func (s *sourceFlags) inspect(ctx context.Context, con *console, source string) 
 	}
 	err = a.replayEach(ctx, con, plan, func(_ *archive.Reader, _ archive.Cut, state *fsm.FSM) (bool, error) {
 		return true, readAsBackup(ctx, state, func(r io.Reader) error {
-			cell, err := server.InspectSnapshot(r)
+			cell, err := recovery.InspectSnapshot(r)
 			if info.ClusterID == "" {
 				info = cell
 			} else {
@@ -171,7 +171,7 @@ func (s *sourceFlags) inspect(ctx context.Context, con *console, source string) 
 
 // addNewClusterFlags adds the flags that "snapshot restore" and "recover" share; both create a new
 // cluster.
-func addNewClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
+func addNewClusterFlags(cmd *cobra.Command, c *recovery.NewCluster) {
 	f := cmd.Flags()
 	f.StringVar(&c.Data, "data", "", "data directory of the new cluster's first node; no node may run on it")
 	f.StringVar(&c.PKI, "pki", defaultPKI, "directory with the cluster's certificates")
@@ -186,7 +186,7 @@ func addNewClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
 
 // snapshotRestore holds the flags of "snapshot restore".
 type snapshotRestore struct {
-	cluster server.NewCluster
+	cluster recovery.NewCluster
 	source  sourceFlags
 	join    []string
 }
@@ -281,14 +281,14 @@ func (c *snapshotRestore) restore(ctx context.Context, con *console, source stri
 	if a == nil {
 		err = c.source.open(ctx, con, source, func(b openedBackup) (err error) {
 			c.cluster.BackupKeys = b.keys
-			out.SnapshotInfo, err = server.RestoreContext(ctx, c.cluster, b)
+			out.SnapshotInfo, err = recovery.Restore(ctx, c.cluster, b)
 			out.Next = c.nextSteps(out.SnapshotInfo, func(string) []string { return []string{sourceOfCell(source)} })
 			return err
 		})
 		return out, err
 	}
 	c.cluster.BackupKeys = a.reader.Keys
-	out.Restored, err = server.RestoreAt(ctx, c.cluster, server.Moment{
+	out.Restored, err = recovery.RestoreAt(ctx, c.cluster, recovery.Moment{
 		Target:      a.reader.Target,
 		Time:        c.source.at.Time,
 		Index:       c.source.at.Index,

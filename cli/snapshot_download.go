@@ -15,15 +15,15 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/transfer"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 )
 
 // savedJSON is the output of "snapshot save". SnapshotInfo is nil if the nodes have encrypted the backup.
 type savedJSON struct {
-	*server.SnapshotInfo
+	*recovery.SnapshotInfo
 	Bytes     int64 `json:"bytes"`
 	Encrypted bool  `json:"encrypted"`
 }
@@ -76,7 +76,7 @@ func (d download) writeTo(ctx context.Context, f *os.File) (saved savedJSON, err
 	}
 	content := readUntilInterrupted(ctx, io.NewSectionReader(f, 0, saved.Bytes))
 	defer content.Close()
-	info, err := server.InspectSnapshot(content)
+	info, err := recovery.InspectSnapshot(content)
 	if ctx.Err() != nil {
 		return saved, ctx.Err()
 	}
@@ -89,11 +89,11 @@ func (d download) writeTo(ctx context.Context, f *os.File) (saved savedJSON, err
 
 // encryptTo verifies the backup while it arrives, because it cannot read f afterwards.
 func (d download) encryptTo(ctx context.Context, f *os.File) (savedJSON, error) {
-	var info server.SnapshotInfo
+	var info recovery.SnapshotInfo
 	var inspection errgroup.Group
 	r, w := io.Pipe()
 	inspection.Go(func() (err error) {
-		info, err = server.InspectSnapshot(r)
+		info, err = recovery.InspectSnapshot(r)
 		_, _ = io.Copy(io.Discard, r) // so that an error of the download is always its own
 		return err
 	})

@@ -10,14 +10,14 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/pki"
-	"github.com/baton-cluster/baton/server"
 )
 
 // restoredJSON is the output of "snapshot restore".
 type restoredJSON struct {
-	server.Restored
+	recovery.Restored
 	Next    []nextStep `json:"next"`
 	Warning string     `json:"warning,omitempty"`
 	// CountsTime is set if the time since the restored moment counts for the TTLs of sessions.
@@ -25,7 +25,7 @@ type restoredJSON struct {
 }
 
 // checkDiskBudget returns a warning if the disk of a data directory is too small for the restored disk budget, or "".
-func checkDiskBudget(info server.SnapshotInfo, data string) string {
+func checkDiskBudget(info recovery.SnapshotInfo, data string) string {
 	disk := resources.DiskOf(data)
 	if disk == 0 || info.DiskBudget.Limit <= disk.Budget() {
 		return ""
@@ -56,7 +56,7 @@ func commandLine(args ...string) string {
 
 // nextSteps returns the commands that follow the restore of a cell. sourceOf returns the arguments that name another cell in the
 // same backup.
-func (c *snapshotRestore) nextSteps(info server.SnapshotInfo, sourceOf func(cell string) []string) []nextStep {
+func (c *snapshotRestore) nextSteps(info recovery.SnapshotInfo, sourceOf func(cell string) []string) []nextStep {
 	n := c.cluster
 	var cell []string
 	if info.Cell != "" && info.Cell != firstCell {

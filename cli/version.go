@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/admin"
 )
 
 func (p *program) version() string { return cmp.Or(p.build, readModuleVersion(), "dev") }
@@ -66,8 +66,8 @@ func newVersionCmd(con *console, version string) *cobra.Command {
 			v := versionJSON{
 				Version:      version,
 				Commit:       cmp.Or(stampedCommit, readCommit()),
-				FeatureLevel: server.FeatureLevel,
-				Wire:         server.WireVersion,
+				FeatureLevel: admin.FeatureLevel,
+				Wire:         admin.WireVersion,
 			}
 			con.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "baton %s %s (feature level %d, wire %d)\n", v.Version, v.Commit, v.FeatureLevel, v.Wire)

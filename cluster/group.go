@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"time"
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/raft/contact"
@@ -103,12 +102,6 @@ func (c *Cluster) AwaitSnapshot(ctx context.Context) error {
 // TakeSnapshot takes a Raft snapshot now, and waits for it. It is not an error if nothing has been applied since the
 // start.
 func (c *Cluster) TakeSnapshot() error { return c.group.TakeSnapshot() }
-
-// DiskTime returns the total time that this node has spent writing its log and snapshots since it started.
-func (c *Cluster) DiskTime() time.Duration { return c.group.DiskTime() }
-
-// LogWrites returns the number of synced writes to the Raft log since this node started.
-func (c *Cluster) LogWrites() uint64 { return c.group.LogWrites() }
 
 // PromoteToVoter makes the non-voter with the given id a voter, if its log has caught up. Call it on the leader. See
 // [group.Voters.Promote] for the errors.

@@ -24,9 +24,6 @@ func (n *Node) Migrate(ctx context.Context, session, target string) (admin.Migra
 	})
 }
 
-// Connections lists this node's connections, oldest first.
-func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connections() }
-
 // openOperator prepares the admin API on the management port.
 func (n *Node) openOperator(context.Context) error {
 	clients := access.New(access.Config{

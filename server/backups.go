@@ -20,7 +20,7 @@ import (
 
 // Backups configures the continuous backup of a cluster that has none yet. The first node that starts with it sets the
 // cluster's policy, which from then on only admin.Client.SetBackupPolicy changes. A node whose Backups differ from the
-// policy logs a warning. Config.BackupKeys encrypts the backup, and [RestoreAt] restores it.
+// policy logs a warning. Config.BackupKeys encrypts the backup, and `baton snapshot restore` restores it.
 // A failed upload is retried, and reported in the log, the metrics and admin.Status.
 type Backups struct {
 	// To is required: a [backup.Folder] that all nodes share, or a bucket of the package server/backup/s3.

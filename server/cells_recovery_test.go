@@ -15,6 +15,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -69,9 +70,9 @@ func (c *recoveryTest) save(a *admin.Client) []byte {
 }
 
 // restore restores a cell onto a new node, and starts that node.
-func (c *recoveryTest) restore(file []byte, cell, clusterID string) (node int, info server.SnapshotInfo) {
+func (c *recoveryTest) restore(file []byte, cell, clusterID string) (node int, info recovery.SnapshotInfo) {
 	i := c.Reserve(cell)
-	info, err := server.Restore(server.NewCluster{
+	info, err := recovery.Restore(c.ctx, recovery.NewCluster{
 		Data: filepath.Join(c.Dir, c.Name(i)), PKI: c.PKI, Name: c.Name(i), MgmtAddr: c.Mgmt[i], Cell: cell, ClusterID: clusterID,
 	}, bytes.NewReader(file))
 	rig.Must(c.t, err)
@@ -119,7 +120,7 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 	c := startRecoveryTest(t, "s", func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} })
 	a := c.adminOf(3)
 	file := c.save(a.InCell("first"))
-	before, err := server.InspectSnapshot(bytes.NewReader(file))
+	before, err := recovery.InspectSnapshot(bytes.NewReader(file))
 	if err != nil || before.Cell != "first" || !slices.Equal(before.Slots, []string{"0-4095"}) {
 		t.Fatalf("the backup is %+v: %v", before, err)
 	}
@@ -172,7 +173,7 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 
 	c.save(a) // node 3 has applied all writes of c1
 	c.Kill(3, 4, 5)
-	_, err = server.Recover(server.NewCluster{Data: filepath.Join(c.Dir, c.Name(3)), PKI: c.PKI}, false)
+	_, err = recovery.Recover(recovery.NewCluster{Data: filepath.Join(c.Dir, c.Name(3)), PKI: c.PKI}, false)
 	rig.Must(t, err)
 	rig.Must(t, c.Open(3))
 	rig.Must(t, os.RemoveAll(filepath.Join(c.Dir, c.Name(4))))
@@ -197,7 +198,7 @@ func TestCellsAreRestoredDuringAHandoff(t *testing.T) {
 	})
 	a := c.adminOf(0)
 	archive := c.save(a)
-	saved, err := server.InspectSnapshot(bytes.NewReader(archive))
+	saved, err := recovery.InspectSnapshot(bytes.NewReader(archive))
 	rig.Must(t, err)
 	awaitImports := func() {
 		rig.Eventually(t, "c1 has all sessions but one", func() bool {
@@ -229,7 +230,7 @@ func TestAllCellsAreRestored(t *testing.T) {
 	c.balance(a)
 	c.increment()
 	archive := c.save(a)
-	saved, err := server.InspectSnapshot(bytes.NewReader(archive))
+	saved, err := recovery.InspectSnapshot(bytes.NewReader(archive))
 	if err != nil || len(saved.OtherCells) != 1 || !slices.Equal(saved.OtherCells[0].Slots, []string{"2048-4095"}) {
 		t.Fatalf("the archive is %+v: %v", saved, err)
 	}

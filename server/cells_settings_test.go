@@ -110,7 +110,7 @@ func (c *settingsTest) checkTokensAndLimits() {
 		t.Errorf("the second cell's limits are %+v, %v", limits, err)
 	}
 	u, err := c.inNext.FinalizeUpgrade(c.ctx)
-	if wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY && (err != nil || u.From != server.FeatureLevel || u.To != u.From) {
+	if wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY && (err != nil || u.From != admin.FeatureLevel || u.To != u.From) {
 		t.Errorf("finalize: %+v, %v", u, err)
 	}
 }

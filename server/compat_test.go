@@ -18,6 +18,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/test/rig"
@@ -120,7 +121,7 @@ func TestRefusesOldData(t *testing.T) {
 				t.Context(),
 				Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1},
 			)
-			_, recovered := Recover(NewCluster{Data: data}, true)
+			_, recovered := recovery.Recover(recovery.NewCluster{Data: data}, true)
 			wantWrongVersion(t, opened, advice)
 			wantWrongVersion(t, recovered, advice)
 			if !maps.Equal(before, readTree(t, dir)) {
@@ -136,12 +137,12 @@ func TestRefusesOldBackup(t *testing.T) {
 	saved, err := os.ReadFile("testdata/level-1.snap")
 	rig.Must(t, err)
 	dir := t.TempDir()
-	cluster := NewCluster{Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), MgmtAddr: formerAddr}
+	cluster := recovery.NewCluster{Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), MgmtAddr: formerAddr}
 	rig.Must(t, pki.Init(cluster.PKI))
 	rig.Must(t, pki.Issue(cluster.PKI, "n1", []string{"127.0.0.1"}))
 	before := readTree(t, dir)
-	_, inspected := InspectSnapshot(bytes.NewReader(saved))
-	_, restored := RestoreContext(t.Context(), cluster, bytes.NewReader(saved))
+	_, inspected := recovery.InspectSnapshot(bytes.NewReader(saved))
+	_, restored := recovery.Restore(t.Context(), cluster, bytes.NewReader(saved))
 	wantWrongVersion(t, inspected, "run release 0.3 first")
 	wantWrongVersion(t, restored, "run release 0.3 first")
 	if !maps.Equal(before, readTree(t, dir)) {

@@ -8,10 +8,17 @@ import (
 	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet"
 )
 
 // Standbys counts the clients that stand by at this node.
 func (n *Node) Standbys() int { return n.worker.Standbys() }
+
+// Connections lists this node's connections, oldest first.
+func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connections() }
+
+// UserConns returns the counters of the user port's connections.
+func (n *Node) UserConns() rpcnet.ServerStats { return n.server.Stats() }
 
 // Seal returns the newest key that connection states are sealed with, and its generation.
 func (n *Node) Seal() (generation uint64, key []byte) { return n.keys.Ring().Seal() }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -18,7 +18,6 @@ type clusterLimit struct {
 	name       string // as in `baton settings`
 	configured uint64 // 0: not set
 	initial    uint64 // the default of a new cluster
-	inForce    func(*store.Reader) uint64
 	command    func(by string) *wire.Command
 	readable   func(uint64) string
 }
@@ -28,40 +27,23 @@ func clusterLimits(cfg Config) []clusterLimit {
 	cfg.Lease = 0
 	return []clusterLimit{{
 		name: "byte-budget", configured: byteBudget, initial: cfg.memory().ByteBudget(),
-		inForce: func(st *store.Reader) uint64 { return st.Cluster().GetByteBudget() },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: byteBudget, By: by}}}
 		},
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {
 		name: "disk-budget", configured: diskBudget, initial: cfg.disk().Budget(),
-		inForce: func(st *store.Reader) uint64 { return st.Cluster().GetDiskBudget() },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: diskBudget, By: by}}}
 		},
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {
 		name: "lease", configured: leaseUS, initial: uint64(cfg.leaseDuration().Microseconds()),
-		inForce: func(st *store.Reader) uint64 { return uint64(st.LeaseDuration().Microseconds()) },
 		command: func(by string) *wire.Command {
 			return &wire.Command{Kind: &wire.Command_SetLease{SetLease: &wire.SetLease{LeaseUs: leaseUS, By: by}}}
 		},
 		readable: func(v uint64) string { return (time.Duration(v) * time.Microsecond).String() },
 	}}
-}
-
-// limitsFile is the file in the data directory that records the limits with
-// which the node last started, keyed by name.
-const limitsFile = "limits.json"
-
-// rememberLimits records the limits of a restored cluster as if its first node had been
-// configured with them, so that a different value in that node's configuration changes them.
-func rememberLimits(lock *datadir.DirLock, st *store.Reader) error {
-	configured := map[string]uint64{}
-	for _, l := range clusterLimits(Config{}) {
-		configured[l.name] = l.inForce(st)
-	}
-	return lock.WriteFile(limitsFile, configured)
 }
 
 // limitAction is how a starting node handles a limit in its configuration.
@@ -93,14 +75,17 @@ func resolveLimit(configured, last, inForce, initial uint64, remembered, isNew b
 // after the node has caught up with the log, and before it registers.
 func (n *Node) applyLimits(ctx context.Context) error {
 	last, configured := map[string]uint64{}, map[string]uint64{}
-	remembered, err := n.lock.ReadFile(limitsFile, &last)
+	remembered, err := n.lock.ReadFile(recovery.LimitsFile, &last)
 	if err != nil {
 		n.cfg.Log.Warn("the limits that the node last started with cannot be read, so its flags change no limit", "err", err)
 	}
 	for _, l := range clusterLimits(n.cfg) {
 		var inForce uint64
 		var isNew bool
-		n.cluster.FSM().View(func(st *store.Reader) { inForce, isNew = l.inForce(st), st.Worker(n.id) == nil })
+		n.cluster.FSM().View(func(st *store.Reader) {
+			inForce = recovery.LimitsInForce(st)[l.name]
+			isNew = st.Worker(n.id) == nil
+		})
 		configured[l.name] = l.configured
 		attrs := []any{"limit", l.name, "asked", l.readable(l.configured), "in_force", l.readable(inForce)}
 		switch resolveLimit(l.configured, last[l.name], inForce, l.initial, remembered, isNew) {
@@ -131,5 +116,5 @@ func (n *Node) applyLimits(ctx context.Context) error {
 			)
 		}
 	}
-	return n.lock.WriteFile(limitsFile, configured)
+	return n.lock.WriteFile(recovery.LimitsFile, configured)
 }

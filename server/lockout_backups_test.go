@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -135,8 +136,9 @@ func TestLockOutKeepsBackupsOnRequest(t *testing.T) {
 
 	// A restore cannot tell whether the policy from before a lock-out is the thief's.
 	m.Kill(0)
-	restored, err := server.Restore(
-		server.NewCluster{Data: t.TempDir(), PKI: m.PKI, Name: "n1", MgmtAddr: m.Mgmt[0], BackupKeys: key.private},
+	restored, err := recovery.Restore(
+		t.Context(),
+		recovery.NewCluster{Data: t.TempDir(), PKI: m.PKI, Name: "n1", MgmtAddr: m.Mgmt[0], BackupKeys: key.private},
 		bytes.NewReader(before),
 	)
 	if err != nil || restored.BackupTarget != "" {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -50,8 +51,9 @@ func newMachines(t *testing.T) *machines {
 // newMachinesAtLevel2 prepares n1 with the state of a cluster whose upgrade to feature level 3 is not final.
 func newMachinesAtLevel2(t *testing.T) *machines {
 	m := newMachines(t)
-	_, err := server.Restore(
-		server.NewCluster{Data: m.configs[0].Data, PKI: m.PKI, InitPKI: true, Name: "n1", MgmtAddr: m.Mgmt[0]},
+	_, err := recovery.Restore(
+		t.Context(),
+		recovery.NewCluster{Data: m.configs[0].Data, PKI: m.PKI, InitPKI: true, Name: "n1", MgmtAddr: m.Mgmt[0]},
 		emptyBackupAt(t, 2),
 	)
 	rig.Must(t, err)
@@ -298,8 +300,8 @@ func TestLockOutOutlastsARestore(t *testing.T) {
 	m.lockOut(op, req, plan)
 	after := save()
 	m.Kill(0)
-	withStolenKeys := server.NewCluster{Data: t.TempDir(), PKI: stolen, Name: "n2", MgmtAddr: m.Mgmt[1]}
-	_, err := server.Restore(withStolenKeys, strings.NewReader(after))
+	withStolenKeys := recovery.NewCluster{Data: t.TempDir(), PKI: stolen, Name: "n2", MgmtAddr: m.Mgmt[1]}
+	_, err := recovery.Restore(t.Context(), withStolenKeys, strings.NewReader(after))
 	wantCode(t, err, wire.Code_BAD_REQUEST)
 	for _, c := range []struct{ backup, files, plan string }{{before, m.PKI, plan}, {after, formerFiles, ""}, {after, "", ""}} {
 		i := m.add("n1")
@@ -308,8 +310,9 @@ func TestLockOutOutlastsARestore(t *testing.T) {
 		if c.files != "" {
 			cfg.PKI = c.files
 		}
-		_, err := server.Restore(
-			server.NewCluster{Data: cfg.Data, PKI: cfg.PKI, InitPKI: c.files == "", Name: "n1", MgmtAddr: cfg.MgmtAddr},
+		_, err := recovery.Restore(
+			t.Context(),
+			recovery.NewCluster{Data: cfg.Data, PKI: cfg.PKI, InitPKI: c.files == "", Name: "n1", MgmtAddr: cfg.MgmtAddr},
 			strings.NewReader(c.backup),
 		)
 		rig.Must(t, err)

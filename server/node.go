@@ -790,14 +790,6 @@ func (n *Node) Name() string { return n.cfg.Name }
 // UserAddr returns the address at which clients reach the node.
 func (n *Node) UserAddr() string { return n.userAddr }
 
-// DiskWrites returns the number of synced writes to the node's log since it was
-// opened, and the total time spent on them and on writing snapshots, including
-// a write in progress. During that time a system call occupied one of Go's
-// processors. DiskWrites is cheap.
-func (n *Node) DiskWrites() (count uint64, took time.Duration) {
-	return n.cluster.LogWrites(), n.cluster.DiskTime()
-}
-
 // MgmtAddr returns the address at which nodes and operators reach the node.
 func (n *Node) MgmtAddr() string { return n.mgmtAddr }
 

@@ -8,10 +8,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -21,18 +21,18 @@ import (
 // with all that was acknowledged.
 func TestSurvivorsCanBeCompared(t *testing.T) {
 	t.Parallel()
-	c := server.NewCluster{Data: t.TempDir(), PKI: filepath.Join(t.TempDir(), "pki"), Name: "n1", MgmtAddr: "127.0.0.1:7401"}
+	c := recovery.NewCluster{Data: t.TempDir(), PKI: filepath.Join(t.TempDir(), "pki"), Name: "n1", MgmtAddr: "127.0.0.1:7401"}
 	rig.Must(t, pki.Init(c.PKI))
 	rig.Must(t, pki.Issue(c.PKI, c.Name, []string{"127.0.0.1"}))
-	was, err := server.Restore(c, emptyBackup(t))
+	was, err := recovery.Restore(t.Context(), c, emptyBackup(t))
 	rig.Must(t, err)
 	log, _, _, closer, err := raftlog.WALDisk{}.Open(c.Data)
 	rig.Must(t, err)
 	rig.Must(t, log.StoreLog(&raft.Log{Index: was.Index + 1, Term: 3, Type: raft.LogNoop}))
 	rig.Must(t, closer.Close())
-	found, err := server.Recover(c, true)
+	found, err := recovery.Recover(c, true)
 	rig.Must(t, err)
-	if want := (server.LogEnd{Term: 3, Index: was.Index + 1}); found.Log != want {
+	if want := (recovery.LogEnd{Term: 3, Index: was.Index + 1}); found.Log != want {
 		t.Errorf("the log ends at %+v, want %+v", found.Log, want)
 	}
 }

@@ -9,14 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-func newClusterIn(data string) server.NewCluster {
-	return server.NewCluster{Data: data, PKI: filepath.Join(data, "pki"), InitPKI: true, Name: "n1", MgmtAddr: "127.0.0.1:7401"}
+func newClusterIn(data string) recovery.NewCluster {
+	return recovery.NewCluster{Data: data, PKI: filepath.Join(data, "pki"), InitPKI: true, Name: "n1", MgmtAddr: "127.0.0.1:7401"}
 }
 
 // copyDir returns what a kill would leave of a directory.
@@ -51,7 +52,7 @@ func TestKilledRestore(t *testing.T) {
 	ctx, c := rig.Context(t), newClusterIn(filepath.Join(t.TempDir(), "n1"))
 	var remains []string
 	kill := func() { remains = append(remains, copyDir(t, c.Data)) }
-	_, err := server.RestoreContext(atLastStep{ctx, kill}, c, io.MultiReader(emptyBackup(t), atEnd(kill)))
+	_, err := recovery.Restore(atLastStep{ctx, kill}, c, io.MultiReader(emptyBackup(t), atEnd(kill)))
 	if _, statErr := os.Stat(c.Data); !errors.Is(err, context.Canceled) || statErr == nil || len(remains) != 2 {
 		t.Fatalf("an interrupted restore returned %v after %d steps; its directory: %v", err, len(remains), statErr)
 	}
@@ -68,29 +69,30 @@ func TestKilledRestore(t *testing.T) {
 			Profile:  "local",
 			Mux:      server.KV(),
 		}
-		wantCode(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}), wire.Code_INTERNAL)
+		founding := recovery.FoundingConfig{Data: dir, PKI: certs, MgmtAddr: cfg.MgmtAddr}
+		wantCode(t, recovery.CheckFounding(ctx, founding, func(time.Duration) {}), wire.Code_INTERNAL)
 		n, err := server.Open(ctx, cfg)
 		if err == nil {
 			_ = n.Close()
 		}
 		wantCode(t, err, wire.Code_INTERNAL)
-		_, err = server.Recover(newClusterIn(dir), true)
+		_, err = recovery.Recover(newClusterIn(dir), true)
 		wantCode(t, err, wire.Code_INTERNAL)
 
 		own := filepath.Join(dir, "sessions.snap")
 		rig.Must(t, os.WriteFile(own, nil, 0o600))
-		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
+		_, err = recovery.Restore(t.Context(), newClusterIn(dir), emptyBackup(t))
 		wantCode(t, err, wire.Code_BAD_REQUEST)
 		rig.Must(t, os.Remove(own)) // the restore has left it alone
 
-		_, err = server.Restore(newClusterIn(dir), io.LimitReader(emptyBackup(t), 20))
+		_, err = recovery.Restore(t.Context(), newClusterIn(dir), io.LimitReader(emptyBackup(t), 20))
 		wantCode(t, err, wire.Code_SNAPSHOT_BAD)
-		wantCode(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}), wire.Code_INTERNAL)
+		wantCode(t, recovery.CheckFounding(ctx, founding, func(time.Duration) {}), wire.Code_INTERNAL)
 
-		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
+		_, err = recovery.Restore(t.Context(), newClusterIn(dir), emptyBackup(t))
 		rig.Must(t, err)
-		rig.Must(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}))
-		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
+		rig.Must(t, recovery.CheckFounding(ctx, founding, func(time.Duration) {}))
+		_, err = recovery.Restore(t.Context(), newClusterIn(dir), emptyBackup(t))
 		wantCode(t, err, wire.Code_BAD_REQUEST)
 	}
 }

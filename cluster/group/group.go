@@ -147,7 +147,7 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 		_ = closer.Close()
 		return nil, nil, raftlog.DamagedFileError(g.cfg.Dir, err)
 	}
-	return &guardedSnapshots{snaps, &g.health, g.guard, &g.boundary}, stable, nil
+	return &guardedSnapshots{snaps, &g.health, &g.boundary}, stable, nil
 }
 
 // restoreNewestSnapshot loads the newest snapshot into the state machine. It returns the index and term of the last

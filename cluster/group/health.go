@@ -159,13 +159,12 @@ func (g *Group) sleepAndDetectPause(ctx context.Context, d time.Duration) error 
 	return err
 }
 
-// guardedSnapshots wraps Raft's snapshot store. It times the writes of each snapshot, records for LocalFaults whether
-// the snapshot succeeded, and reports the last entry of a completed snapshot to the log. A failed snapshot is not
-// fatal: the log keeps its entries, and grows.
+// guardedSnapshots wraps Raft's snapshot store. It records for LocalFaults whether each snapshot succeeded, and reports
+// the last entry of a completed snapshot to the log. A failed snapshot is not fatal: the log keeps its entries, and
+// grows.
 type guardedSnapshots struct {
 	raft.SnapshotStore
 	health   *health
-	guard    *raftlog.Guard
 	boundary *raftlog.Boundary
 }
 
@@ -176,23 +175,18 @@ func (s *guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint
 		s.health.recordSnapshotResult(err)
 		return nil, err
 	}
-	return &guardedSink{sink, s.health, s.guard, s.boundary, raftlog.Position{Index: index, Term: term}}, nil
+	return &guardedSink{sink, s.health, s.boundary, raftlog.Position{Index: index, Term: term}}, nil
 }
 
 type guardedSink struct {
 	raft.SnapshotSink
 	health   *health
-	guard    *raftlog.Guard
 	boundary *raftlog.Boundary
 	end      raftlog.Position
 }
 
 func (s *guardedSink) Write(p []byte) (int, error) {
-	n := 0
-	err := s.guard.RunTimed(func() (err error) {
-		n, err = s.SnapshotSink.Write(p)
-		return err
-	})
+	n, err := s.SnapshotSink.Write(p)
 	if err != nil {
 		s.health.recordSnapshotResult(err)
 	}
@@ -200,7 +194,7 @@ func (s *guardedSink) Write(p []byte) (int, error) {
 }
 
 func (s *guardedSink) Close() error {
-	err := s.guard.RunTimed(s.SnapshotSink.Close)
+	err := s.SnapshotSink.Close()
 	s.health.recordSnapshotResult(err)
 	if err == nil {
 		s.boundary.SetWritten(s.end)

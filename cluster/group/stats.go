@@ -74,13 +74,6 @@ type Stats struct {
 	FormerLeaderSilence time.Duration `json:"former_leader_silence,omitempty"`
 }
 
-// DiskTime returns the total time spent writing the log and snapshots since the
-// start, including a log write in progress. It is cheap.
-func (g *Group) DiskTime() time.Duration { return g.guard.TotalWriteTime() }
-
-// LogWrites is how many synced writes to the log there were since the start.
-func (g *Group) LogWrites() uint64 { return g.guard.SyncTimes().Count() }
-
 // Stats returns the current metrics.
 func (g *Group) Stats() Stats {
 	writes, batches := g.guard.SyncTimes(), g.prop.batchSizes.Load()

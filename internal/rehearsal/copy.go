@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
 )
@@ -34,7 +35,7 @@ type Copy struct {
 }
 
 type cell struct {
-	server.NewCluster
+	recovery.NewCluster
 	// port keeps the management port until the node starts, because a restore may take hours.
 	port port
 	node *server.Node // nil until it has started
@@ -57,13 +58,13 @@ func (c *Copy) addrs() (addrs []string) {
 
 // AddCell returns the settings with which the caller must restore a cell. clusterID is empty for the first cell, and for
 // the others it is the id that the restore of the first cell has returned.
-func (c *Copy) AddCell(name, clusterID string) (server.NewCluster, error) {
+func (c *Copy) AddCell(name, clusterID string) (recovery.NewCluster, error) {
 	port, err := reservePort()
 	if err != nil {
-		return server.NewCluster{}, err
+		return recovery.NewCluster{}, err
 	}
 	node := fmt.Sprint("rehearsal-", len(c.cells)+1)
-	settings := server.NewCluster{
+	settings := recovery.NewCluster{
 		Data:      filepath.Join(c.Dir, node),
 		PKI:       c.pki(),
 		InitPKI:   clusterID == "",

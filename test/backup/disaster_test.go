@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -94,7 +94,7 @@ func restoreAll(t *testing.T, c *localcluster.Cluster, store *store, cluster str
 		if n.Cell != "" {
 			args = append(append(args, "--cell", n.Cell), further...)
 		}
-		var out server.Restored
+		var out recovery.Restored
 		rig.Must(t, runBaton(&out, args...))
 		t.Logf("cell %q has reached index %d, of %v; earlier than asked for: %v", n.Cell, out.ReachedIndex, out.ReachedTime, out.IsEarlier)
 		further = []string{"--cluster-id", out.ClusterID, "--at", out.At.Format(time.RFC3339Nano)}

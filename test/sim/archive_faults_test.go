@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/test/rig"
@@ -94,7 +95,7 @@ func (a *faultyArchive) work(d time.Duration) {
 		if _, err := a.admin.SaveSnapshot(a.c.within(callTime), &file); err != nil {
 			continue
 		}
-		info, err := server.InspectSnapshot(&file, a.reader.Keys...)
+		info, err := recovery.InspectSnapshot(&file, a.reader.Keys...)
 		rig.Must(a.t, err)
 		a.samples = append(a.samples, stateSample{from, time.Now(), info.Index, info.StateHash})
 	}

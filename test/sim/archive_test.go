@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/test/rig"
@@ -195,7 +196,7 @@ func (a *archiveScene) erase() {
 func TestArchiveReplaysToAnyIndex(t *testing.T) {
 	for _, seed := range parseSeeds(t, setting(envSeeds, "1")) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			var samples []server.SnapshotInfo
+			var samples []recovery.SnapshotInfo
 			var times []time.Time
 			var gaps uint64
 			a, cluster := withArchive(t, seed, server.Backups{Interval: 2 * time.Second}, func(a *archiveScene) {
@@ -221,17 +222,17 @@ func TestArchiveReplaysToAnyIndex(t *testing.T) {
 }
 
 // sample saves the state of a random cell at random times.
-func (a *archiveScene) sample(ctx context.Context, rng *rand.Rand) (samples []server.SnapshotInfo, times []time.Time) {
+func (a *archiveScene) sample(ctx context.Context, rng *rand.Rand) (samples []recovery.SnapshotInfo, times []time.Time) {
 	for ctx.Err() == nil {
 		time.Sleep(time.Duration(rng.Int64N(int64(2 * time.Second))))
 		var file bytes.Buffer
 		if _, err := a.admin.InCell([]string{"first", "b"}[rng.IntN(2)]).SaveSnapshot(a.c.within(callTime), &file); err != nil {
 			continue
 		}
-		if _, err := server.InspectSnapshot(bytes.NewReader(file.Bytes())); !errors.Is(err, backup.ErrNoKey) {
+		if _, err := recovery.InspectSnapshot(bytes.NewReader(file.Bytes())); !errors.Is(err, backup.ErrNoKey) {
 			a.violation("a node has handed out a backup that needs no key: %v", err)
 		}
-		if info, err := server.InspectSnapshot(&file, a.reader.Keys...); err == nil {
+		if info, err := recovery.InspectSnapshot(&file, a.reader.Keys...); err == nil {
 			samples, times = append(samples, info), append(times, archive.TimeOf(time.Now().UnixMicro()))
 		}
 	}
@@ -265,7 +266,7 @@ func (a *archiveScene) replay(t *testing.T, cut archive.Cut) *fsm.FSM {
 	return state
 }
 
-func (a *archiveScene) checkIndexes(t *testing.T, cluster *archive.Cluster, samples []server.SnapshotInfo, gaps uint64) {
+func (a *archiveScene) checkIndexes(t *testing.T, cluster *archive.Cluster, samples []recovery.SnapshotInfo, gaps uint64) {
 	checked := 0
 	for _, s := range samples {
 		if s.Cell == "" {

@@ -35,7 +35,7 @@ func (s *stage) saveCell(name string) []byte {
 	return file.Bytes()
 }
 
-// restoreCell replaces a cell's machines by new ones, the first of which has the saved state, as server.Restore writes it.
+// restoreCell replaces a cell's machines by new ones, the first of which has the saved state, as a restore writes it.
 // It does not start them.
 func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	s.note("restore the cell %s", name)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"slices"
 	"strconv"
@@ -340,11 +342,22 @@ func (t traffic) beyond(idle traffic) traffic {
 	}
 }
 
+// countLogWrites returns the number of synced writes to a node's log, from its metrics.
+func countLogWrites(n *server.Node) (count float64) {
+	page := httptest.NewRecorder()
+	n.HTTPHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "http://localhost/metrics", nil))
+	_, value, _ := strings.Cut(page.Body.String(), "\nbaton_log_write_seconds_count ")
+	if _, err := fmt.Sscan(value, &count); err != nil {
+		panic("the metrics lack the count of log writes: " + err.Error())
+	}
+	return count
+}
+
 // measure returns the traffic during f.
 func (s *stage) measure(f func()) (t traffic) {
-	syncs := map[*server.Node]uint64{}
+	syncs := map[*server.Node]float64{}
 	for _, m := range s.machines {
-		syncs[m.running()], _ = m.running().DiskWrites()
+		syncs[m.running()] = countLogWrites(m.running())
 	}
 	began := time.Now()
 	s.net.takeSent()
@@ -352,8 +365,7 @@ func (s *stage) measure(f func()) (t traffic) {
 	t.seconds = time.Since(began).Seconds()
 	cellOf := map[string]string{}
 	for _, m := range s.machines {
-		now, _ := m.running().DiskWrites()
-		t.syncs += float64(now - syncs[m.running()])
+		t.syncs += countLogWrites(m.running()) - syncs[m.running()]
 		cellOf[m.ip] = "cell " + m.cell
 	}
 	for hosts, sent := range s.net.takeSent() {

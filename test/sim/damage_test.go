@@ -19,8 +19,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/damage"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -238,15 +238,15 @@ func testRecoverDamaged(t *testing.T, images crashImages) {
 	for name, want := range map[string]int64{"wal/vote.db": images.count, "wal/wal-meta.db": images.count, "cluster.json": images.count, "wal": 0} {
 		t.Run(name, func(t *testing.T) {
 			onRealFiles(t, images.busy, func(s *stage) {
-				offline := server.NewCluster{Data: filepath.Join(s.dir, "n1"), PKI: s.pki()}
+				offline := recovery.NewCluster{Data: filepath.Join(s.dir, "n1"), PKI: s.pki()}
 				rig.Must(s.t, os.RemoveAll(filepath.Join(offline.Data, name)))
 				before := raftFiles(s.t, offline.Data)
-				found, err := server.Recover(offline, true)
+				found, err := recovery.Recover(offline, true)
 				rig.Must(s.t, err)
 				if name != "cluster.json" && (found.Damage == "" || !maps.Equal(before, raftFiles(s.t, offline.Data))) {
 					s.violation("the dry run reports the damage %q, or has changed files", found.Damage)
 				}
-				_, err = server.Recover(offline, false)
+				_, err = recovery.Recover(offline, false)
 				rig.Must(s.t, err)
 				for _, m := range s.machines[1:] {
 					rig.Must(s.t, os.RemoveAll(filepath.Join(s.dir, m.name)))

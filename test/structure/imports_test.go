@@ -103,7 +103,7 @@ var importTable = map[string]string{
 	"internal/node/departure":             "admin cluster internal/env internal/net/peer internal/observe/journal internal/operator internal/wire store",
 	"internal/node/resources":             "internal/net/connlimit internal/database internal/env internal/wire store internal/raft/raftlog",
 	"internal/node/roster":                "cluster internal/net/peer internal/wire store",
-	"internal/node/recovery":              "internal/transfer cluster/offline cluster/repair cluster cluster/datadir fsm internal/archive internal/database internal/env internal/net/peer internal/pki internal/raft/raftlog internal/wire rpcnet server/backup store",
+	"internal/node/recovery":              "admin internal/transfer cluster/offline cluster/repair cluster cluster/datadir fsm internal/archive internal/database internal/env internal/net/peer internal/pki internal/raft/raftlog internal/wire rpcnet server/backup store",
 	"internal/measure/histogram":          "",
 	"internal/measure/meter":              "internal/measure/histogram internal/wire",
 	"internal/observe/journal":            "internal/measure/histogram admin internal/env internal/measure/meter internal/net/peer internal/node/roster internal/wire store",
@@ -115,7 +115,7 @@ var importTable = map[string]string{
 	"server":                              "internal/ctxerr internal/archive cluster/offline cluster/repair internal/net/connlimit internal/raft/contact internal/net/tunnel internal/node/links internal/net/probe internal/node/trust internal/worker/room internal/node/admission internal/node/departure internal/node/resources admin internal/leader/cells internal/observe/dashboard cluster internal/env/gctune internal/env/livefile internal/worker/app internal/worker/backend internal/wire/codec internal/worker/task internal/wire/topic internal/gateway/httpapi internal/gateway/redis internal/gateway/web internal/leader/director internal/env internal/observe/journal internal/measure/meter internal/net/httphost internal/node/incarnation internal/node/keyring internal/wire/kv internal/raft/lease internal/observe/monitor internal/worker/muxparts internal/operator internal/net/peer internal/raft/raftlog internal/node/roster internal/env/steady internal/node/supervise internal/measure/tracing internal/wire internal/worker membership internal/pki rpcnet store internal/leader/archiver server/backup internal/worker/handler cluster/datadir internal/node/access internal/node/recovery",
 	"internal/gateway/redis":              "internal/net/connlimit cluster cluster/keyread internal/env internal/gateway/redis/lua internal/leader/cells internal/net/peer internal/node/roster internal/wire store store/keyspace",
 	"internal/operator/restore":           "admin fsm internal/env internal/wire server/backup store/state",
-	"internal/rehearsal":                  "admin internal/env internal/pki internal/wire server",
+	"internal/rehearsal":                  "internal/node/recovery admin internal/env internal/pki internal/wire server",
 	"internal/transfer":                   "internal/env",
 	"server/backup":                       "internal/env internal/transfer internal/wire",
 	"server/backup/s3":                    "internal/transfer internal/wire server/backup",
@@ -134,7 +134,7 @@ var importTable = map[string]string{
 	"internal/lab/testengine":             "batontest internal/client internal/net/memnet internal/env internal/lab/memcluster internal/lab/memlog internal/node/admission internal/wire internal/worker internal/worker/app internal/worker/backend internal/worker/handler internal/worker/muxparts internal/worker/room migrate server store",
 	"internal/lab/scaffold":               "",
 	"internal/lab/demo":                   "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
-	"cli":                                 "cluster/datadir internal/rehearsal internal/env internal/transfer admin fsm internal/archive internal/operator/restore internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise internal/pki pki server server/backup server/backup/s3 internal/env/fileowner internal/node/resources",
+	"cli":                                 "internal/node/recovery cluster/datadir internal/rehearsal internal/env internal/transfer admin fsm internal/archive internal/operator/restore internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise internal/pki pki server server/backup server/backup/s3 internal/env/fileowner internal/node/resources",
 	"examples":                            "cli pki server",
 }
 

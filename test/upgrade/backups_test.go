@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -54,10 +54,10 @@ func upgradeWithBackups(t *testing.T, release, next string) {
 
 	run(t, ".", next, "snapshot", "verify", string(dir))
 	for sessions, at := range map[int]time.Time{2: moments[1], 3: moments[2], 4: {}} {
-		restored, err := server.RestoreAt(
+		restored, err := recovery.RestoreAt(
 			ctx,
-			server.NewCluster{Name: "n1", PKI: c.PKI, Data: t.TempDir(), MgmtAddr: c.Nodes[0].Mgmt},
-			server.Moment{Target: dir, Time: at},
+			recovery.NewCluster{Name: "n1", PKI: c.PKI, Data: t.TempDir(), MgmtAddr: c.Nodes[0].Mgmt},
+			recovery.Moment{Target: dir, Time: at},
 		)
 		if err != nil || int(restored.Sessions) != sessions {
 			t.Errorf("the chain restores %+v, want %d sessions: %v", restored, sessions, err)

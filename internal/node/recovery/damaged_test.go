@@ -27,5 +27,5 @@ func TestLoneDamagedNodeKeepsItsFiles(t *testing.T) {
 	if aside := datadir.SetAsideDirs(c.Data); len(aside) > 0 {
 		t.Errorf("files were set aside in %v", aside)
 	}
-	wantCode(t, Recover(c, true, func(*offline.Survivor, bool) {}), wire.Code_OK)
+	wantCode(t, recoverDir(c, true, func(*offline.Survivor, bool) {}), wire.Code_OK)
 }

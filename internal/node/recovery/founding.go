@@ -39,7 +39,11 @@ type FoundingConfig struct {
 }
 
 // CheckFounding returns WRONG_CLUSTER if the node would found a cluster alone, although its machine seems to belong to a
-// cluster already; see server.CheckFounding.
+// cluster already. That happens when the first machine keeps its settings and loses its data directory. Call it before
+// the node's certificates are created. It changes no file.
+//
+// If Data is empty, it looks for backups at the target, calls onListen, and listens on MgmtAddr for ten seconds.
+// Like server.Open, it returns INTERNAL if a restore into Data has not finished.
 func CheckFounding(ctx context.Context, cfg FoundingConfig, onListen func(time.Duration)) error {
 	if err := offline.CheckRestoreFinished(cfg.Data); err != nil {
 		return err

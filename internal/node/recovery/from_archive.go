@@ -3,35 +3,23 @@ package recovery
 import (
 	"cmp"
 	"context"
-	"time"
 
 	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
 
-// ArchiveSource names a moment of a continuous backup. It has the fields of server.Moment, which documents them.
-type ArchiveSource struct {
-	Target      backup.Target
-	Time        time.Time
-	Index       uint64
-	FromCluster string
-	FromChains  []string
-	OnProgress  func(done, total int64)
-}
-
-// Replayed describes what RestoreAt has read.
-type Replayed struct {
+// replayed describes what replayArchive has read.
+type replayed struct {
 	archive.Plan
 	archive.Reached
 	Cluster   string
 	TakenBack []string
 }
 
-// RestoreAt is Restore for a moment of an archive.
-func RestoreAt(ctx context.Context, c NewCluster, from ArchiveSource, last LastStep) (out Replayed, err error) {
+// replayArchive does the work of RestoreAt.
+func replayArchive(ctx context.Context, c NewCluster, from Moment, last lastStep) (out replayed, err error) {
 	cut, err := c.plan(ctx, from, &out)
 	if err != nil {
 		return out, err
@@ -67,7 +55,7 @@ func RestoreAt(ctx context.Context, c NewCluster, from ArchiveSource, last LastS
 
 // plan sets the cluster and the plan of out, and returns the cut of the cell to restore. A cell that returns into its own
 // cluster need not agree with the others, which have gone on.
-func (c NewCluster) plan(ctx context.Context, from ArchiveSource, out *Replayed) (archive.Cut, error) {
+func (c NewCluster) plan(ctx context.Context, from Moment, out *replayed) (archive.Cut, error) {
 	chains, err := archive.List(ctx, from.Target, archive.NamePrefix)
 	if err != nil {
 		return archive.Cut{}, err

@@ -25,26 +25,51 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// NewCluster has the fields of server.NewCluster, which documents them.
+// NewCluster configures [Recover] and [Restore], which create a new cluster
+// from the state of a former cluster. No node may be running on the data
+// directory.
 type NewCluster struct {
-	Data                   string
-	PKI                    string
-	InitPKI                bool
-	EpochFloor             uint64
-	Name, MgmtAddr         string
-	By                     string
+	Data string
+	PKI  string // the PKI files that the new cluster's nodes will have; may be a directory in Data
+	// InitPKI makes Restore create a certificate authority and the first node's certificate in PKI,
+	// as `baton start --init` does.
+	InitPKI bool
+	// EpochFloor is the highest epoch that any external system has seen. The new
+	// cluster's epochs and fencing tokens are above it, above the epochs in the
+	// state, and above the Unix time in microseconds. No cluster issues a million
+	// epochs a second, so the time exceeds the epochs of all earlier clusters if
+	// the clocks are right.
+	EpochFloor uint64
+	// Name and MgmtAddr are the first node's name and advertised management
+	// address, for Restore. Recover reads them from the data directory.
+	Name, MgmtAddr string
+	By             string // the operator's name, which is recorded
+	// ByteBudget and DiskBudget are the new cluster's budgets; 0 keeps the former value.
 	ByteBudget, DiskBudget uint64
-	BackupKeys             []backup.PrivateKey
-	NoBackups              bool
-	CountTime              bool
-	Cell                   string
-	ClusterID              string
-	Empty                  bool
+	// BackupKeys lets Restore read a backup that is encrypted to any of them.
+	BackupKeys []backup.PrivateKey
+	// NoBackups removes the target from the new cluster's backup policy. Set it for a copy, which would otherwise write
+	// its backups beside those of its original.
+	NoBackups bool
+	// CountTime makes the time since the restored moment count for the TTLs of sessions. Otherwise Restore gives each
+	// session the time that it had left at that moment. Recover ignores it, and always counts the time.
+	CountTime bool
+
+	// The remaining fields are for Restore in a cluster of several cells.
+
+	// Cell is the name of the cell to restore. Empty: the cell of the file, or the first cell of an archive.
+	Cell string
+	// ClusterID is the hexadecimal id of the cluster that the cell becomes a part of: the backup's own cluster,
+	// in which it replaces the cell, or a cluster whose first cell was restored from the same backup.
+	// Empty: a new cluster, which only the first cell can begin.
+	ClusterID string
+	// Empty restores Cell without its sessions, from the backup of any cell that lists it. It needs ClusterID.
+	Empty bool
 }
 
-// InspectSnapshot verifies a whole backup, and calls visit with the outline of each cell's state. It returns
+// visitCells verifies a whole backup, and calls visit with the outline of each cell's state. It returns
 // SNAPSHOT_BAD unless an archive has each slot in exactly one cell.
-func InspectSnapshot(r io.Reader, keys []backup.PrivateKey, visit func(backup.Info, *store.Store)) error {
+func visitCells(r io.Reader, keys []backup.PrivateKey, visit func(backup.Info, *store.Store)) error {
 	var sum uint64
 	var found bool
 	err := backup.Read(r, keys, func(file backup.Info, r io.Reader) error {
@@ -68,9 +93,9 @@ func InspectSnapshot(r io.Reader, keys []backup.PrivateKey, visit func(backup.In
 	return err
 }
 
-// Recover turns the data directory of one server into a single-node cluster; see server.Recover. It calls visit with the
-// survivor before the change, and again after it. With dry it changes nothing, and calls visit once.
-func Recover(c NewCluster, dry bool, visit func(s *offline.Survivor, recovered bool)) error {
+// recoverDir does the work of Recover. It calls visit with the survivor before the change, and again after it. With dry
+// it changes nothing, and calls visit once.
+func recoverDir(c NewCluster, dry bool, visit func(s *offline.Survivor, recovered bool)) error {
 	lock, err := datadir.LockDir(c.Data)
 	if err != nil {
 		return err
@@ -97,21 +122,21 @@ func Recover(c NewCluster, dry bool, visit func(s *offline.Survivor, recovered b
 	return nil
 }
 
-// LastStep is the caller's part of a restore. If it fails, the whole restore is undone.
-type LastStep struct {
+// lastStep is the last part of a restore. If it fails, the whole restore is undone.
+type lastStep struct {
 	// Files names the files that Run creates in the data directory.
 	Files []string
 	// Run gets the state of the new cluster, which it must not keep.
 	Run func(*datadir.DirLock, *store.Store) error
 }
 
-// Restore creates a single-node cluster from a backup, in an empty data directory; see server.RestoreContext.
-func Restore(ctx context.Context, c NewCluster, r io.Reader, last LastStep) error {
+// restoreFile does the work of Restore.
+func restoreFile(ctx context.Context, c NewCluster, r io.Reader, last lastStep) error {
 	return c.restore(ctx, last, func(draft *offline.Draft) error { return c.readCell(draft.UntilFailure(r), draft.Store()) })
 }
 
 // restore is Restore for the state that fill gives an empty draft.
-func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*offline.Draft) error) error {
+func (c NewCluster) restore(ctx context.Context, last lastStep, fill func(*offline.Draft) error) error {
 	host, port, err := net.SplitHostPort(c.MgmtAddr)
 	if err != nil || host == "" || port == "" || port == "0" {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)

@@ -36,12 +36,12 @@ func newCluster(t *testing.T) NewCluster {
 	return NewCluster{Data: data, PKI: filepath.Join(data, "pki"), InitPKI: true, Name: "n1", MgmtAddr: "127.0.0.1:7401"}
 }
 
-var noLastStep = LastStep{Run: func(*datadir.DirLock, *store.Store) error { return nil }}
+var noLastStep = lastStep{Run: func(*datadir.DirLock, *store.Store) error { return nil }}
 
 // restored returns a data directory on which a node could start.
 func restored(t *testing.T) NewCluster {
 	c := newCluster(t)
-	wantCode(t, Restore(t.Context(), c, bytes.NewReader(emptyBackup(t)), noLastStep), wire.Code_OK)
+	wantCode(t, restoreFile(t.Context(), c, bytes.NewReader(emptyBackup(t)), noLastStep), wire.Code_OK)
 	return c
 }
 
@@ -49,9 +49,9 @@ func TestFailedRestoreLeavesNothing(t *testing.T) {
 	type attempt struct {
 		NewCluster
 		file []byte
-		last LastStep
+		last lastStep
 	}
-	failingStep := LastStep{Files: []string{"own.json"}, Run: func(lock *datadir.DirLock, _ *store.Store) error {
+	failingStep := lastStep{Files: []string{"own.json"}, Run: func(lock *datadir.DirLock, _ *store.Store) error {
 		wantCode(t, lock.WriteFile("own.json", 1), wire.Code_OK)
 		return wire.Errorf(wire.Code_UNAVAILABLE, "no space")
 	}}
@@ -70,7 +70,7 @@ func TestFailedRestoreLeavesNothing(t *testing.T) {
 	} {
 		a := attempt{newCluster(t), emptyBackup(t), noLastStep}
 		c.edit(&a)
-		err := Restore(t.Context(), a.NewCluster, bytes.NewReader(a.file), a.last)
+		err := restoreFile(t.Context(), a.NewCluster, bytes.NewReader(a.file), a.last)
 		if _, statErr := os.Stat(a.Data); wire.CodeOf(err) != c.want || statErr == nil {
 			t.Errorf("%s: got %v, want %v; the directory: %v", c.name, err, c.want, statErr)
 		}
@@ -79,8 +79,8 @@ func TestFailedRestoreLeavesNothing(t *testing.T) {
 
 func TestRestoreKeepsTheDataOfANode(t *testing.T) {
 	c := restored(t)
-	wantCode(t, Restore(t.Context(), c, bytes.NewReader(emptyBackup(t)), noLastStep), wire.Code_BAD_REQUEST)
-	wantCode(t, Recover(c, true, func(*offline.Survivor, bool) {}), wire.Code_OK)
+	wantCode(t, restoreFile(t.Context(), c, bytes.NewReader(emptyBackup(t)), noLastStep), wire.Code_BAD_REQUEST)
+	wantCode(t, recoverDir(c, true, func(*offline.Survivor, bool) {}), wire.Code_OK)
 }
 
 func TestRecoverFails(t *testing.T) {
@@ -89,21 +89,21 @@ func TestRecoverFails(t *testing.T) {
 			t.Error("a recovery that must fail has succeeded")
 		}
 	}
-	wantCode(t, Recover(newCluster(t), false, visit), wire.Code_BAD_REQUEST)
+	wantCode(t, recoverDir(newCluster(t), false, visit), wire.Code_BAD_REQUEST)
 
 	c := restored(t)
 	lock, err := datadir.LockDir(c.Data)
 	wantCode(t, err, wire.Code_OK)
-	wantCode(t, Recover(c, false, visit), wire.Code_UNAVAILABLE)
+	wantCode(t, recoverDir(c, false, visit), wire.Code_UNAVAILABLE)
 	wantCode(t, lock.Close(), wire.Code_OK)
 
 	c.PKI = t.TempDir()
-	wantCode(t, Recover(c, false, visit), wire.Code_NOT_INITIALISED)
+	wantCode(t, recoverDir(c, false, visit), wire.Code_NOT_INITIALISED)
 }
 
 func TestInspectRefusesABadBackup(t *testing.T) {
 	file := emptyBackup(t)
 	for _, bad := range [][]byte{nil, []byte("not a backup"), file[:len(file)-1]} {
-		wantCode(t, InspectSnapshot(bytes.NewReader(bad), nil, func(backup.Info, *store.Store) {}), wire.Code_SNAPSHOT_BAD)
+		wantCode(t, visitCells(bytes.NewReader(bad), nil, func(backup.Info, *store.Store) {}), wire.Code_SNAPSHOT_BAD)
 	}
 }

@@ -33,10 +33,9 @@ type Guard struct {
 	Isolate      func(bool)
 	IsolateAfter time.Duration
 
-	fsync     histogram.Shared[time.Duration]
-	totalTime atomic.Int64 // total nanoseconds of all finished disk calls
-	slow      slowness
-	writes    pendingWrites
+	fsync  histogram.Shared[time.Duration]
+	slow   slowness
+	writes pendingWrites
 	// broken is set after a write failed. A later write could succeed without
 	// being durable, because the kernel discards pages that it could not sync.
 	broken atomic.Bool
@@ -96,7 +95,6 @@ func (g *Guard) runWithTimeLimit(what string, fn func() error) (err error) {
 	}()
 	err = fn()
 	now := g.Clock.Now()
-	g.totalTime.Add(int64(now - start))
 	g.slow.addWrite(now, now-start)
 	return err
 }
@@ -111,12 +109,6 @@ func (g *Guard) freeSpaceHint() string {
 	return fmt.Sprintf(", which has %d MB free", free/1e6)
 }
 
-// TotalWriteTime returns the total duration of all writes since the start, including the
-// oldest pending write.
-func (g *Guard) TotalWriteTime() time.Duration {
-	return time.Duration(g.totalTime.Load()) + g.OldestPendingWriteAge()
-}
-
 // OldestPendingWriteAge returns how long the oldest pending write has lasted, or 0 if there
 // is none.
 func (g *Guard) OldestPendingWriteAge() time.Duration { return g.writes.oldestAge(g.Clock.Now()) }
@@ -127,14 +119,6 @@ func (g *Guard) SlowWriteFraction() float64 { return g.slow.slowFraction(g.Clock
 
 // SyncTimes returns the latency distribution of all synced writes.
 func (g *Guard) SyncTimes() histogram.Durations { return g.fsync.Load() }
-
-// RunTimed runs a disk call that no log write waits for, and adds its duration to
-// TotalWriteTime.
-func (g *Guard) RunTimed(fn func() error) error {
-	start := g.Clock.Now()
-	defer func() { g.totalTime.Add(int64(g.Clock.Now() - start)) }()
-	return fn()
-}
 
 // runRead runs one read of the log. Any error but ErrLogNotFound fails the node,
 // because raft would retry forever.

@@ -1,10 +1,9 @@
-package server
+package recovery
 
 import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/server/backup"
 )
 
@@ -49,12 +48,12 @@ type EarlyEnd struct {
 	Time time.Time `json:"time"`
 }
 
-// RestoreAt is [RestoreContext] for a moment of a continuous backup. Besides the errors of that function, it fails with
+// RestoreAt is [Restore] for a moment of a continuous backup. Besides the errors of that function, it fails with
 // BAD_REQUEST if the moment is outside the backup, or if it is in doubt which cluster is meant. A file that is missing,
 // damaged or of another chain gives SNAPSHOT_BAD.
 func RestoreAt(ctx context.Context, c NewCluster, at Moment) (Restored, error) {
 	var info SnapshotInfo
-	read, err := recovery.RestoreAt(ctx, recovery.NewCluster(c), recovery.ArchiveSource(at), lastStepOfRestore(&info))
+	read, err := replayArchive(ctx, c, at, lastStepOfRestore(&info))
 	if err != nil {
 		return Restored{}, err
 	}
