@@ -4,6 +4,7 @@
 package backend
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -90,10 +91,24 @@ func CheckMethod(method string) error {
 	return nil
 }
 
-// Query runs a read-only method on a session, and returns its reply.
+// Query runs a read-only method on a session, and returns its reply. It returns when ctx ends, also if the handler goes on.
 func (c *Caller) Query(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
-	resp, err := c.query(ctx, Request{Session: session, Method: method, Payload: payload})
-	return resp.Payload, ctxerr.Wrap(ctx, err)
+	// If this node owns the session, the handler runs on the goroutine of c.query, and may ignore its context. It may
+	// then outlive this call, so it gets a copy of the payload.
+	req := Request{Session: session, Method: method, Payload: bytes.Clone(payload)}
+	var resp Response
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		resp, err = c.query(ctx, req)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return resp.Payload, ctxerr.Wrap(ctx, err)
+	case <-ctx.Done():
+		return nil, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "session %q has not answered the query: %w", session, ctx.Err())
+	}
 }
 
 func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
