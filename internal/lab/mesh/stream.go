@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"net"
@@ -167,11 +168,11 @@ func (p *pipe) copy(src, dst *net.TCPConn, l *link, dialled bool) {
 			_ = dst.CloseWrite()
 		}
 	}()
+	buf := make([]byte, chunkMax)
 	for {
-		buf := make([]byte, chunkMax)
 		n, err := src.Read(buf)
 		if n > 0 {
-			queue <- chunk{data: buf[:n], due: time.Now().Add(l.chunk(n, dialled))}
+			queue <- chunk{data: bytes.Clone(buf[:n]), due: time.Now().Add(l.chunk(n, dialled))}
 		}
 		if err != nil {
 			if err != io.EOF && !isClosed(err) {
