@@ -22,6 +22,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/pki"
 )
 
@@ -46,7 +47,8 @@ type Cluster struct {
 	spawn    *spawner
 	Nodes    []*Node
 	basePort int
-	tempDir  bool // Dir is temporary, and Close removes it
+	tempDir  bool       // Dir is temporary, and Close removes it
+	proxies  *mesh.Mesh // nil unless the cluster is from NewWithProxies
 
 	mu          sync.Mutex
 	admin       *admin.Client
@@ -57,6 +59,7 @@ type Cluster struct {
 type Node struct {
 	Name, User, Mgmt string
 	Cell             string // empty: the first cell
+	NonVoter         bool   // a worker of NewWithProxies
 	Args             []string
 	Log              string
 	Process          *Process
@@ -66,7 +69,7 @@ type Node struct {
 // a temporary directory. If basePort is 0, free ports are chosen; otherwise
 // node i gets user port basePort+10i and the management port after it.
 func New(bin, dir string, basePort int) (*Cluster, error) {
-	f := &Cluster{bin: bin, Dir: dir, basePort: basePort, spawn: newSpawner(), unreachable: map[string]bool{}}
+	f := newCluster(bin, dir, basePort)
 	if err := f.prepare(basePort); err != nil {
 		f.Close()
 		return nil, err
@@ -74,11 +77,23 @@ func New(bin, dir string, basePort int) (*Cluster, error) {
 	return f, nil
 }
 
-func (f *Cluster) prepare(basePort int) (err error) {
+func newCluster(bin, dir string, basePort int) *Cluster {
+	return &Cluster{bin: bin, Dir: dir, basePort: basePort, spawn: newSpawner(), unreachable: map[string]bool{}}
+}
+
+func (f *Cluster) prepare(basePort int) error {
 	ports, err := FindPorts(basePort) // first, because New may be retried with other ports
 	if err != nil {
 		return err
 	}
+	if err := f.prepareDir(); err != nil {
+		return err
+	}
+	return f.addNodes("", ports)
+}
+
+// prepareDir finds the nodes' program, and creates the cluster's directory and its CA.
+func (f *Cluster) prepareDir() (err error) {
 	if f.bin == "" {
 		if f.bin, err = os.Executable(); err != nil {
 			return err
@@ -96,10 +111,7 @@ func (f *Cluster) prepare(basePort int) (err error) {
 	if _, err = os.Stat(f.PKI); errors.Is(err, os.ErrNotExist) {
 		err = pki.Init(f.PKI)
 	}
-	if err != nil {
-		return err
-	}
-	return f.addNodes("", ports)
+	return err
 }
 
 // AddCell prepares three more nodes that form the cell with the given name, and returns them. Run starts them,
@@ -128,22 +140,31 @@ func (f *Cluster) addNodes(cell string, ports []portPair) error {
 	}
 	for _, p := range ports {
 		n := &Node{Name: fmt.Sprintf("n%d", len(f.Nodes)+1), Cell: cell, User: HostPort(p.User), Mgmt: HostPort(p.Mgmt)}
-		if _, err := os.Stat(filepath.Join(f.PKI, n.Name+".crt")); errors.Is(err, os.ErrNotExist) {
-			if err := pki.Issue(f.PKI, n.Name, []string{Host, "localhost"}); err != nil {
-				return err
-			}
-		}
-		n.Log = filepath.Join(f.Dir, n.Name+".log")
-		n.Args = []string{
-			"start", "--name", n.Name, "--data", filepath.Join(f.Dir, n.Name),
-			"--user-addr", n.User, "--mgmt-addr", n.Mgmt, "--pki", f.PKI,
-			"--join", strings.Join(join, ","), "--bootstrap-expect", strconv.Itoa(Size), "--profile", "local", "--auth", "anyone",
-		}
+		flags := []string{"--user-addr", n.User, "--mgmt-addr", n.Mgmt, "--bootstrap-expect", strconv.Itoa(Size)}
 		if cell != "" {
-			n.Args = append(n.Args, "--cell", cell)
+			flags = append(flags, "--cell", cell)
 		}
-		f.Nodes = append(f.Nodes, n)
+		if err := f.addNode(n, Host, join, flags); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// addNode appends a node that is reached at host, and gives it a certificate and its command line, which ends with flags.
+func (f *Cluster) addNode(n *Node, host string, join, flags []string) error {
+	if _, err := os.Stat(filepath.Join(f.PKI, n.Name+".crt")); errors.Is(err, os.ErrNotExist) {
+		if err := pki.Issue(f.PKI, n.Name, []string{host, "localhost"}); err != nil {
+			return err
+		}
+	}
+	n.Log = filepath.Join(f.Dir, n.Name+".log")
+	n.Args = []string{
+		"start", "--name", n.Name, "--data", filepath.Join(f.Dir, n.Name), "--pki", f.PKI,
+		"--join", strings.Join(join, ","), "--profile", "local", "--auth", "anyone",
+	}
+	n.Args = append(n.Args, flags...)
+	f.Nodes = append(f.Nodes, n)
 	return nil
 }
 
@@ -301,15 +322,18 @@ func (f *Cluster) StartNode(n *Node) (err error) {
 	return err
 }
 
-// WaitHealthy waits until the cluster is healthy and all nodes are voters. It
+// WaitHealthy waits until the cluster is healthy and all nodes but the NonVoters vote. It
 // fails at once if a process has exited.
 func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("the cluster was not healthy within %s", limit))
 	defer cancel()
 	last := errors.New("no response")
 	size := Size // each cell has that many voters; callers may have appended nodes of the first cell
+	nonVoters := 0
 	for _, n := range f.Nodes {
-		if n.Cell != "" {
+		if n.NonVoter {
+			nonVoters++
+		} else if n.Cell != "" {
 			size++
 		}
 	}
@@ -321,10 +345,10 @@ func (f *Cluster) WaitHealthy(ctx context.Context, limit time.Duration) error {
 		}
 		st, err := f.Status(ctx)
 		switch {
-		case err == nil && st.NodesHealthy && len(st.Nodes) == size && countVoters(st) == size:
+		case err == nil && st.NodesHealthy && len(st.Nodes) == size+nonVoters && countVoters(st) == size:
 			return nil
 		case err == nil:
-			last = errors.New(st.WhyUnhealthy(size))
+			last = errors.New(st.WhyUnhealthy(size + nonVoters))
 		case ctx.Err() == nil:
 			last = err
 		}
@@ -549,9 +573,24 @@ func (f *Cluster) Close() {
 		f.admin = nil
 	}
 	f.mu.Unlock()
+	f.killSupervisors()
 	f.Stop(false)
 	f.spawn.close()
+	if f.proxies != nil {
+		f.proxies.Close()
+	}
 	if f.tempDir {
 		_ = os.RemoveAll(f.Dir)
+	}
+}
+
+// killSupervisors suspends the running nodes, so that they start no new supervisor, and kills their supervisors. Those
+// would otherwise outlive the cluster by a second, while they try to report the end of their nodes.
+func (f *Cluster) killSupervisors() {
+	for _, n := range f.Nodes {
+		if n.Process != nil && !n.Process.Ended() {
+			_ = n.Process.Signal(syscall.SIGSTOP)
+			KillChildren(n.Process.PID())
+		}
 	}
 }
