@@ -1,15 +1,31 @@
-// Command node is the same program as cmd/baton.
+// Command node is a whole Baton node with handlers in Go. It has all commands of baton:
+//
+//	node dev      three nodes on this machine
+//	node start    one node of a cluster
+//	node status   and every other command that operates a cluster
+//
+// To embed Baton, copy this folder into your module, point the import of package chat at your copy, and change the
+// handlers. "make example-workers" runs six of these nodes.
 package main
 
 import (
 	"github.com/baton-cluster/baton/cli"
 	"github.com/baton-cluster/baton/cli/extras"
+	"github.com/baton-cluster/baton/cmd/node/chat"
+	"github.com/baton-cluster/baton/server"
 )
 
 // version is set by the build: -ldflags "-X main.version=…".
 var version string
 
 func main() {
-	extras.Register()
-	cli.Main(nil, cli.Version(version))
+	// The commands bench and drill call the key-value methods, which let each client write the keys of its session. If
+	// your handlers keep their state in keys, begin with server.NewMux instead.
+	mux := server.KV()
+	addHandlers := func(config *server.Config) error {
+		chat.Handle(mux, config.Name)
+		return nil
+	}
+	extras.Register() // new, demo, bench and drill; without them the program is smaller
+	cli.Main(mux, cli.Configure(addHandlers), cli.Version(version))
 }

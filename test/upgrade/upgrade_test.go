@@ -76,8 +76,8 @@ func buildNodes(t *testing.T) (release, next, src string) {
 	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
 	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), releaseCommit(t))
 	run(t, dir, "tar", "xf", "src.tar")
-	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
-	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/node")
+	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/baton")
+	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/baton")
 	return release, next, src
 }
 

@@ -25,7 +25,7 @@ func buildWith(t *testing.T, m mutants.Mutant) string {
 		t.Fatal(err)
 	}
 	bin := filepath.Join(dir, m.Name)
-	cmd := exec.Command("go", "build", "-overlay", overlay, "-o", bin, "./cmd/node")
+	cmd := exec.Command("go", "build", "-overlay", overlay, "-o", bin, "./cmd/baton")
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building %s: %v\n%s", m.Name, err, out)

@@ -1,4 +1,4 @@
-// Node composes the same node as cmd/node, out of the same parts, with seams that
+// Node composes the same node as cmd/baton, out of the same parts, with seams that
 // can be made faulty while it runs: its disk loses what was not synced when the
 // process is killed, and can be full, fail to sync or stall; its clock can run
 // fast or slow, show a wrong date, and pretend that the machine slept. So no

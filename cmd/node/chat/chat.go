@@ -1,0 +1,129 @@
+// Package chat is the application of cmd/node. A client sends prompts on a stream, gets each answer token by token, and
+// is billed for the tokens. In place of a language model, a task repeats the prompt word by word.
+//
+// Nothing here handles a move or a crash. Each hook takes effect once, and each token commits with its checkpoint.
+package chat
+
+import (
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/server"
+)
+
+var (
+	// Stream carries prompts to the session, and the tokens of their answers to the client.
+	Stream = baton.Stream[struct{}, string, Token]("chat")
+	// Billed returns the number of tokens that the session's closed streams have sent.
+	Billed = baton.Method[struct{}, uint64]("billed")
+)
+
+// Token is one word of an answer.
+type Token struct {
+	Text   string `json:"text"`
+	Worker string `json:"worker"` // the name of the node that has produced the token
+}
+
+// tokenEvery is the time that the stand-in for a model takes for one token.
+const tokenEvery = 80 * time.Millisecond
+
+// usage counts what a session is billed for, by unit. The key-value methods cannot change a collection.
+var usage = server.Map[uint64]("usage")
+
+// progress is the data that the session keeps with each stream.
+type progress struct {
+	Answering bool // a task is sending an answer
+	Ended     bool // the client will send no further prompt
+}
+
+// Handle adds the application to mux. worker is the name of this node.
+func Handle(mux *server.Mux, worker string) {
+	answer := server.Task(mux, "answer", model{worker}.answer, endAnswer)
+	server.HandleStream(mux, Stream, server.StreamHooks[struct{}, string, Token]{
+		Message: func(tx *server.Tx, s *server.Stream[Token], prompt string) error {
+			var p progress
+			if err := s.Data(&p); err != nil {
+				return err
+			}
+			if p.Answering {
+				return server.ErrLater // one answer at a time
+			}
+			if err := s.SetData(progress{Answering: true}); err != nil {
+				return err
+			}
+			return answer.WithKey(s.ID()).Start(tx, prompt)
+		},
+		End:   endPrompts,
+		Close: bill,
+	})
+	server.HandleRead(mux, Billed, func(v *server.View, _ struct{}) (uint64, error) {
+		tokens, _, err := usage.Get(v, "tokens")
+		return tokens, err
+	})
+}
+
+// model stands in for a language model on one node.
+type model struct{ worker string }
+
+// answer is the task that sends the answer to a prompt. Its key is the id of the stream, and its checkpoint is the number
+// of tokens that it has sent. If its node is lost, the next attempt continues on another node, after the last committed token.
+func (m model) answer(t *server.TaskCtx, prompt string) (struct{}, error) {
+	var sent int
+	if _, err := t.Resume(&sent); err != nil {
+		return struct{}{}, err
+	}
+	stream := server.TaskStream(t, Stream, t.Key())
+	for _, word := range strings.Fields(prompt)[sent:] {
+		select {
+		case <-time.After(tokenEvery):
+		case <-t.Done():
+			return struct{}{}, t.Err()
+		}
+		sent++
+		if err := stream.Send(Token{Text: word, Worker: m.worker}, sent); err != nil {
+			return struct{}{}, err
+		}
+	}
+	return struct{}{}, nil
+}
+
+// endAnswer is the result handler of the task. If the task has failed for good, the client gets that failure.
+func endAnswer(tx *server.Tx, _ struct{}, failure error) error {
+	s, isOpen := server.FindStream(tx, Stream, tx.TaskKey())
+	if !isOpen {
+		return nil
+	}
+	var p progress
+	if err := s.Data(&p); err != nil {
+		return err
+	}
+	switch {
+	case failure != nil:
+		return s.Fail(failure)
+	case p.Ended:
+		return s.Close()
+	}
+	return s.SetData(progress{})
+}
+
+// endPrompts runs when the client has sent its last prompt. If an answer is running, endAnswer closes the stream.
+func endPrompts(_ *server.Tx, s *server.Stream[Token]) error {
+	var p progress
+	if err := s.Data(&p); err != nil {
+		return err
+	}
+	if p.Answering {
+		return s.SetData(progress{Answering: true, Ended: true})
+	}
+	return s.Close()
+}
+
+// bill adds a stream's tokens to the session's usage. It runs once for each stream, however the stream has ended.
+func bill(tx *server.Tx, s *server.Stream[Token], _ server.StreamEnd) error {
+	tokens, _, err := usage.Get(tx, "tokens")
+	if err != nil {
+		return err
+	}
+	return usage.Set(tx, "tokens", tokens+s.Sent())
+}
