@@ -20,6 +20,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lab/cliext"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
 	"github.com/baton-cluster/baton/server/backup/s3"
@@ -310,6 +311,8 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 		mux = own
 	case s.app == "kv":
 		mux = server.KV()
+	case s.app == "demo" && cliext.DemoMux != nil: // only the command demo starts such nodes, so the help omits this value
+		mux = cliext.DemoMux(s.name)
 	case s.app == "none":
 	default:
 		errs = append(errs, fmt.Errorf("--app %q: want kv or none", s.app))

@@ -20,19 +20,21 @@ func newDemoCmd(con cliext.Console) *cobra.Command {
 		Use:   "demo",
 		Short: "Three real nodes, live sessions, and everything that can go wrong",
 		Long: "Starts three nodes as processes on loopback and clients on every node, and drives load while it moves\n" +
-			"sessions, drains a node, kills nodes with SIGKILL, stops one past its failover and lets it wake up, and\n" +
-			"restarts all three. Then it compares the clients' history with the nodes' records.\n\n" +
+			"sessions, drains a node, cuts one off (on Linux), kills nodes with SIGKILL, stops one past its failover and lets\n" +
+			"it wake up, and restarts all three. One client receives a stream of tokens throughout, and prints the first of them.\n" +
+			"Then the demo compares the clients' history with the nodes' records.\n\n" +
 			"acked counts acknowledged calls; lost and duplicated count the acknowledged calls that took effect never, or more than\n" +
 			"once; double_owned counts epochs with two owners; stale_reads counts responses older than an earlier response.\n" +
 			"pivots counts planned moves, and failovers counts sessions whose node was lost; both show how long clients waited.\n" +
-			"Exit 5 unless nothing was lost, nothing happened twice, no session ever had two owners and no read was stale.",
+			"Exit 5 unless nothing was lost, nothing happened twice, no session ever had two owners, no read was stale,\n" +
+			"the stream's text is whole and each token was billed once.",
 		Example: "  baton demo\n  baton demo --json --seed 7\n  baton demo --sessions 200 --duration 90s --keep",
 		Args:    cobra.NoArgs,
 	}
 	f := cmd.Flags()
 	f.IntVar(&d.Sessions, "sessions", 60, "how many sessions")
 	f.DurationVar(&d.Duration, "duration", 60*time.Second, "how long to drive load, at least")
-	f.BoolVar(&d.Kill, "kill", true, "kill nodes with SIGKILL, and stop one past its failover")
+	f.BoolVar(&d.Kill, "kill", true, "cut a node off, kill nodes with SIGKILL, and stop one past its failover")
 	f.BoolVar(&d.RollingRestart, "rolling-restart", true, "restart all three nodes, one by one")
 	f.Uint64Var(&d.Seed, "seed", 0, "seed of all choices (0: a random one)")
 	f.StringVar(
@@ -107,6 +109,11 @@ func printDemo(con cliext.Console, w io.Writer, out demo.Result) {
 		out.DoubleOwned,
 		out.StaleReads,
 	)
+	text := "whole and in order"
+	if !out.Stream.Whole {
+		text = "NOT whole"
+	}
+	fmt.Fprintf(w, "  stream         %d of %d tokens, %s; %d billed\n", out.Stream.Received, out.Stream.Expected, text, out.Stream.Billed)
 	fmt.Fprintf(
 		w,
 		"  pivots         %d live moves, clients paused %s p50, %s p99, %s at most\n",
@@ -125,7 +132,8 @@ func printDemo(con cliext.Console, w io.Writer, out demo.Result) {
 	)
 	fmt.Fprintf(
 		w,
-		"  nodes          %d killed, %d stalled past failover, %d paused leaders, %d drained, %d restarted in turn\n",
+		"  nodes          %d cut off, %d killed, %d stalled past failover, %d paused leaders, %d drained, %d restarted in turn\n",
+		out.Partitions,
 		out.Kills,
 		out.Stalls,
 		out.LeaderPauses,

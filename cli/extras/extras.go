@@ -13,6 +13,7 @@ import (
 
 // Register adds the commands to this program. Call it before cli.Main.
 func Register() {
+	cliext.DemoMux = demo.NewMux
 	cliext.Commands = func(con cliext.Console) map[string][]*cobra.Command {
 		return map[string][]*cobra.Command{
 			"Run":     {newProjectCmd(con), newDemoCmd(con), newTestEngineCmd(con)},

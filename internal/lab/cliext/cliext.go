@@ -1,4 +1,4 @@
-// Package cliext lets Baton's own programs add commands to package cli, which other programs then do not link.
+// Package cliext lets package extras add commands to package cli, which other programs then do not link.
 package cliext
 
 import (
@@ -7,11 +7,16 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/baton-cluster/baton/server"
 )
 
 // Commands returns further commands, by the title of their group in the help. It is nil unless a program has set it
 // before it calls cli.Main.
 var Commands func(Console) map[string][]*cobra.Command
+
+// DemoMux returns the handlers that "start --app demo" runs on the node with the given name. It is set together with Commands.
+var DemoMux func(node string) *server.Mux
 
 // Console gives a command the output, the flags and the exit codes that all commands share.
 type Console interface {

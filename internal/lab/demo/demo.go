@@ -19,7 +19,7 @@ import (
 type Options struct {
 	Sessions       int           // number of sessions
 	Duration       time.Duration // minimum duration of the load, at most DurationMax
-	Kill           bool          // kill nodes with SIGKILL, and suspend nodes with SIGSTOP
+	Kill           bool          // cut a node off, kill nodes with SIGKILL, and suspend nodes with SIGSTOP
 	RollingRestart bool          // restart all nodes, one at a time
 	Seed           uint64        // seed of all random choices; 0 selects a random seed
 	Keep           bool          // keep the nodes' data and logs, and the ledger
@@ -56,6 +56,7 @@ type Result struct {
 	Failovers    int             `json:"failovers"`
 	PivotPauseUS admin.Quantiles `json:"pivot_pause_us"`
 	FailoverUS   admin.Quantiles `json:"failover_us"`
+	Stream       StreamResult    `json:"stream"`
 
 	Sessions       int `json:"sessions"`
 	Unacked        int `json:"unacked"`
@@ -66,6 +67,7 @@ type Result struct {
 	// AbortedWhy counts the aborted migrations in the cluster's history, by reason.
 	AbortedWhy   map[string]int `json:"aborted_why"`
 	Drains       int            `json:"drains"`
+	Partitions   int            `json:"partitions"`
 	Kills        int            `json:"kills"`
 	Stalls       int            `json:"stalls"`        // nodes that were suspended until their sessions had failed over
 	LeaderPauses int            `json:"leader_pauses"` // leaders that were suspended only until another was elected
@@ -87,14 +89,19 @@ type demo struct {
 	progress *progress
 	rng      *rand.Rand
 
-	mover    *mover
-	recorder *recorder
-	outages  []checker.Outage
-	drains   int
-	kills    int
-	stalls   int
-	pauses   int
-	rolled   int
+	conversation *Conversation
+	stream       StreamResult // set when the conversation has ended
+
+	mover        *mover
+	recorder     *recorder
+	outages      []checker.Outage
+	drains       int
+	partitions   int
+	kills        int
+	killedLeader bool // the node that was killed last was the leader
+	stalls       int
+	pauses       int
+	rolled       int
 	// failures describes each step of the demo that went wrong.
 	failures []string
 	// phaseCtx ends when the time for injecting faults is over; it is nil outside of that time.
@@ -102,7 +109,7 @@ type demo struct {
 	phaseCtx context.Context
 }
 
-// Run starts three nodes, puts load on them while it injects faults, and compares the clients'
+// Run starts three nodes, puts load and a stream on them while it injects faults, and compares the clients'
 // history with the nodes' records. A violation is reported in the result, not as an error.
 func Run(ctx context.Context, o Options) (Result, error) {
 	begun := time.Now()
@@ -111,7 +118,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
-	f, err := localcluster.New(o.Binary, "", 0)
+	f, err := newCluster(o.Binary)
 	if err != nil {
 		return Result{}, LocalError{err}
 	}
@@ -119,7 +126,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 		f.KeepDir()
 	}
 	f.SetLogLevel(o.LogLevel)
-	f.UseKV()
+	f.AddFlags("--app", "demo")
 	f.KeepPlacement()
 	defer f.Close()
 	view, err := f.ServePage(o.HTTPAddr, nil)
@@ -136,14 +143,17 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	d.progress = newProgress(o.Progress, o.ProgressBar, d.ledger)
 	defer d.progress.close()
 
-	d.progress.printLine("start", "three nodes in %s, open to all clients of this machine, seed %d", f.Dir, o.Seed)
+	d.progress.PrintLine("start", "three nodes in %s, open to all clients of this machine, seed %d", f.Dir, o.Seed)
 	if err := f.Run(ctx); err != nil {
 		return Result{}, d.explainInterrupt(ctx, LocalError{err})
 	}
 	if err := d.load.Open(ctx, f, o.Sessions); err != nil {
 		return Result{}, d.explainInterrupt(ctx, LocalError{err})
 	}
-	d.progress.printLine("load", "%d sessions over %d clients, on every node", o.Sessions, len(d.load.Clients))
+	d.progress.PrintLine("load", "%d sessions over %d clients, on every node", o.Sessions, len(d.load.Clients))
+	if err := d.openStream(ctx); err != nil {
+		return Result{}, d.explainInterrupt(ctx, LocalError{err})
+	}
 	out := d.runAndCheck(ctx)
 	if ctx.Err() != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return Result{}, d.explainInterrupt(ctx, nil)
@@ -153,6 +163,14 @@ func Run(ctx context.Context, o Options) (Result, error) {
 		out.Dir = f.Dir
 	}
 	return out, d.saveLedger()
+}
+
+// newCluster prepares three nodes, behind proxies if this system can partition them.
+func newCluster(program string) (*localcluster.Cluster, error) {
+	if localcluster.CanPartition {
+		return localcluster.NewWithProxies(program, 0)
+	}
+	return localcluster.New(program, "", 0)
 }
 
 // explainInterrupt returns an error that reports the interruption if ctx was canceled, and err
@@ -176,7 +194,7 @@ func (d *demo) runAndCheck(ctx context.Context) Result {
 	d.phaseCtx = nil
 	cancel()
 	if short {
-		d.progress.printLine("time", "the machine is slow: %s were not enough for everything", DurationMax)
+		d.progress.PrintLine("time", "the machine is slow: %s were not enough for everything", DurationMax)
 	}
 	d.mover.close()
 	d.recorder.close()
@@ -190,7 +208,8 @@ func (d *demo) runAndCheck(ctx context.Context) Result {
 	if !d.load.Stop(limit) {
 		d.recordFailure("calls were still pending %s after the load had ended", limit)
 	}
-	d.progress.printLine("settle", "all calls completed: %d acknowledged", d.ledger.AckedOps())
+	d.closeStream(ctx, limit)
+	d.progress.PrintLine("settle", "all calls completed: %d acknowledged", d.ledger.AckedOps())
 	return d.checkOutcome(ctx, short)
 }
 
@@ -207,7 +226,7 @@ func (d *demo) recordFailure(format string, args ...any) {
 	}
 	msg := fmt.Sprintf(format, args...)
 	d.failures = append(d.failures, msg)
-	d.progress.printLine("FAULT", "%s", msg)
+	d.progress.PrintLine("FAULT", "%s", msg)
 }
 
 // saveLedger writes the ledger to the file that the options name, or with Keep to the cluster's

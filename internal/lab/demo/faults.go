@@ -42,15 +42,32 @@ const (
 	observersMax = 6
 )
 
-// runPhases injects each kind of fault once, and repeats some of them while time remains.
+// runPhases injects each kind of fault once, and repeats some of them while time remains. The first faults hit the node
+// that sends the stream, whose tokens are printed meanwhile.
 func (d *demo) runPhases(ctx context.Context) {
 	begun := time.Now()
-	workload.Sleep(ctx, min(6*time.Second, d.Duration/6))
-	killFollower := func(ctx context.Context) { d.killNode(ctx, false) }
-	killLeader := func(ctx context.Context) { d.killNode(ctx, true) }
-	phases := []func(context.Context){d.drainNode}
+	workload.Sleep(ctx, min(2*time.Second, d.Duration/6))
+	shown := []func(context.Context, *localcluster.Node){d.drainNode}
+	if d.Kill && localcluster.CanPartition {
+		shown = append(shown, d.cutOffNode)
+	}
 	if d.Kill {
-		phases = append(phases, killFollower, killLeader, d.pauseLeaders, d.stallNode)
+		shown = append(shown, d.killNode)
+	}
+	d.progress.PrintLine("stream", "one more client gets a text on one stream, token by token")
+	for i, fault := range shown {
+		if !d.shouldStop(ctx) {
+			d.showAnswer(ctx, Prompts[i], fault)
+		}
+	}
+	d.progress.PrintLine("stream", "it goes on until the end of the demo, but is no longer printed")
+	defer d.keepStreaming(ctx)()
+
+	killLeader := func(ctx context.Context) { d.killByRole(ctx, true) }
+	killOtherRole := func(ctx context.Context) { d.killByRole(ctx, !d.killedLeader) }
+	var phases []func(context.Context)
+	if d.Kill {
+		phases = append(phases, killOtherRole, d.pauseLeaders, d.stallNode)
 	}
 	if d.RollingRestart {
 		phases = append(phases, d.restartAll)
@@ -89,20 +106,15 @@ func (d *demo) waitForMinimums(ctx context.Context, begun time.Time) {
 			return
 		}
 		if !printed {
-			d.progress.printLine("load", "healed; more moves under load")
+			d.progress.PrintLine("load", "healed; more moves under load")
 			printed = true
 		}
 		workload.Sleep(ctx, 10*pollEvery)
 	}
 }
 
-// drainNode drains a random node and then undrains it.
-func (d *demo) drainNode(ctx context.Context) {
-	if ctx.Err() != nil {
-		return
-	}
-	n := d.cluster.Nodes[d.rng.IntN(localcluster.Size)]
-	d.progress.printLine("drain", "moving every session off %s", n.Name)
+// drainNode drains a node and then undrains it.
+func (d *demo) drainNode(ctx context.Context, n *localcluster.Node) {
 	d.mover.setExcluded(n.Name, true)
 	defer d.mover.setExcluded(n.Name, false)
 	var report admin.DrainReport
@@ -119,9 +131,9 @@ func (d *demo) drainNode(ctx context.Context) {
 	if report.Lost != 0 || report.Duplicated != 0 || report.Remaining != 0 {
 		d.recordFailure("drain of %s: %d lost, %d duplicated, %d remaining", n.Name, report.Lost, report.Duplicated, report.Remaining)
 	}
-	d.progress.printLine(
+	d.progress.PrintLine(
 		"drain",
-		"%s is empty: %d moved, pause %s p50, %s at most",
+		"%s has moved its %d sessions, pause %s p50, %s at most; it finishes its running task",
 		n.Name,
 		report.Moved,
 		FormatMicros(report.PauseUS.P50),
@@ -189,7 +201,7 @@ func (d *demo) pickVictim(st admin.Status, leader bool) *localcluster.Node {
 	return nil
 }
 
-// recordOutage records the time and the sessions of n. Call it right before n is killed or
+// recordOutage records the time and the sessions of n. Call it right before n is cut off, killed or
 // suspended.
 func (d *demo) recordOutage(n *localcluster.Node) checker.Outage {
 	o := checker.Outage{Node: n.Name, Owned: d.ledger.SessionsOwnedBy(n.Name), AtUS: d.ledger.Now()}
@@ -218,9 +230,29 @@ func (d *demo) waitServed(ctx context.Context, o checker.Outage) bool {
 	return true
 }
 
-// killNode kills a node that owns sessions with SIGKILL during a burst of calls, waits for the
-// failover, and restarts the node.
-func (d *demo) killNode(ctx context.Context, leader bool) {
+// cutOffNode isolates a node from the other nodes, waits until those serve its sessions, and heals the partition.
+func (d *demo) cutOffNode(ctx context.Context, n *localcluster.Node) {
+	d.mover.setExcluded(n.Name, true)
+	defer d.mover.setExcluded(n.Name, false)
+	o := d.recordOutage(n)
+	d.cluster.CutOff(n)
+	d.progress.PrintLine("cut off", "%s, owner of %d sessions, reaches its clients but no other node", n.Name, len(o.Owned))
+	if d.waitServed(ctx, o) {
+		d.partitions++
+		d.progress.PrintLine("cut off", "all %d sessions are served again after %s", len(o.Owned), FormatMicros(d.ledger.Now()-o.AtUS))
+	}
+	d.cluster.Heal(n)
+	if err := d.cluster.WaitHealthy(ctx, healthyTimeout); err != nil {
+		if ctx.Err() == nil {
+			d.recordFailure("after the partition of %s: %v", n.Name, err)
+		}
+		return
+	}
+	d.progress.PrintLine("heal", "%s is back, the cluster is healthy", n.Name)
+}
+
+// killByRole kills the leader, or if leader is false a follower, once that node owns sessions.
+func (d *demo) killByRole(ctx context.Context, leader bool) {
 	if ctx.Err() != nil {
 		return
 	}
@@ -229,8 +261,23 @@ func (d *demo) killNode(ctx context.Context, leader bool) {
 		d.recordFailure("no node to kill: %v", err)
 		return
 	}
+	d.killNode(ctx, n)
+}
+
+// killNode kills a node with SIGKILL during a burst of calls, waits for the failover, and restarts the node.
+func (d *demo) killNode(ctx context.Context, n *localcluster.Node) {
+	var st admin.Status
+	err := d.retryAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+		st, err = a.Status(ctx)
+		return err
+	})
+	if err != nil {
+		d.recordFailure("before the kill of %s: %v", n.Name, err)
+		return
+	}
+	d.killedLeader = st.Leader == n.Name
 	what := "a follower"
-	if leader {
+	if d.killedLeader {
 		what = "the leader"
 	}
 	d.recorder.collect(ctx)
@@ -243,9 +290,9 @@ func (d *demo) killNode(ctx context.Context, leader bool) {
 	n.Process.Kill()
 	d.load.Pace.Store(workload.PaceSteady)
 	d.kills++
-	d.progress.printLine("kill -9", "%s, %s and owner of %d sessions", n.Name, what, len(o.Owned))
+	d.progress.PrintLine("kill -9", "%s, %s and owner of %d sessions", n.Name, what, len(o.Owned))
 	if d.waitServed(ctx, o) {
-		d.progress.printLine("kill -9", "all %d sessions are served again after %s", len(o.Owned), FormatMicros(d.ledger.Now()-o.AtUS))
+		d.progress.PrintLine("kill -9", "all %d sessions are served again after %s", len(o.Owned), FormatMicros(d.ledger.Now()-o.AtUS))
 	}
 	d.restartNode(ctx, n)
 }
@@ -263,7 +310,7 @@ func (d *demo) restartNode(ctx context.Context, n *localcluster.Node) bool {
 		}
 		return false
 	}
-	d.progress.printLine("restart", "%s is back, the cluster is healthy", n.Name)
+	d.progress.PrintLine("restart", "%s is back, the cluster is healthy", n.Name)
 	return true
 }
 
@@ -299,7 +346,7 @@ func (d *demo) stallNode(ctx context.Context) {
 		d.recordFailure("stopping %s: %v", n.Name, err)
 		return
 	}
-	d.progress.printLine("stop", "%s with %d sessions; %d clients know no other node", n.Name, len(o.Owned), len(watch.sessions))
+	d.progress.PrintLine("stop", "%s with %d sessions; %d clients know no other node", n.Name, len(o.Owned), len(watch.sessions))
 	served := d.waitServed(ctx, o)
 	watch.startReads(ctx)
 	if err := n.Process.Signal(syscall.SIGCONT); err != nil {
@@ -308,7 +355,7 @@ func (d *demo) stallNode(ctx context.Context) {
 	}
 	if served {
 		d.stalls++
-		d.progress.printLine("continue", "%s woke up %s later; its sessions have new owners", n.Name, FormatMicros(d.ledger.Now()-o.AtUS))
+		d.progress.PrintLine("continue", "%s woke up %s later; its sessions have new owners", n.Name, FormatMicros(d.ledger.Now()-o.AtUS))
 	}
 	if !watch.waitReads(serveTimeout) {
 		d.recordFailure("reads that waited at %s got no response within %s after it was resumed", n.Name, serveTimeout)
@@ -326,7 +373,7 @@ func (d *demo) pauseLeaders(ctx context.Context) {
 			d.pauseLeader(ctx)
 		}
 	}
-	d.progress.printLine("pause", "%d leaders paused in turn, for %s each, and another one elected", d.pauses-before, leaderPause)
+	d.progress.PrintLine("pause", "%d leaders paused in turn, for %s each, and another one elected", d.pauses-before, leaderPause)
 }
 
 // pauseLeader suspends the leader during a burst of calls, until the other nodes have elected a new
@@ -374,14 +421,14 @@ func (d *demo) restartAll(ctx context.Context) {
 		}
 		d.recorder.collect(ctx)
 		d.mover.setExcluded(n.Name, true)
-		d.progress.printLine("roll", "SIGTERM to %s, with %d sessions", n.Name, len(d.ledger.SessionsOwnedBy(n.Name)))
+		d.progress.PrintLine("roll", "SIGTERM to %s, with %d sessions", n.Name, len(d.ledger.SessionsOwnedBy(n.Name)))
 		d.cluster.SetUnreachable(n.Name, true)
 		began := time.Now()
 		err := n.Process.Terminate(localcluster.TerminateTimeout)
 		if err != nil {
 			d.recordFailure("%s did not stop gracefully: %v: %s", n.Name, err, n.Process.Tail(2))
 		}
-		d.progress.printLine("roll", "%s stopped %s later", n.Name, time.Since(began).Round(time.Millisecond))
+		d.progress.PrintLine("roll", "%s stopped %s later", n.Name, time.Since(began).Round(time.Millisecond))
 		back := d.restartNode(ctx, n)
 		d.mover.setExcluded(n.Name, false)
 		if err == nil && back {

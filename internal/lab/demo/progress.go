@@ -17,27 +17,22 @@ const (
 	lineEvery = 5 * time.Second
 )
 
-// progress prints the events of a demo as lines, and on a terminal also a progress bar below them.
+// progress is the transcript of a demo. It adds the number of acknowledged operations: on a terminal in a progress bar,
+// and elsewhere in a line every few seconds.
 type progress struct {
-	w        io.Writer // nil disables all output
+	*Transcript
 	terminal bool
 	ledger   *checker.Ledger
-	begun    time.Time
 	quit     chan struct{}
 	done     chan struct{}
 	once     sync.Once
-
-	mu  sync.Mutex
-	bar bool // the terminal's last line currently shows the bar
 }
 
 func newProgress(w io.Writer, terminal bool, l *checker.Ledger) *progress {
-	s := &progress{w: w, terminal: terminal, ledger: l, begun: time.Now(), quit: make(chan struct{}), done: make(chan struct{})}
+	s := &progress{Transcript: NewTranscript(w), terminal: terminal, ledger: l, quit: make(chan struct{}), done: make(chan struct{})}
 	go s.run()
 	return s
 }
-
-func (s *progress) elapsed() time.Duration { return time.Since(s.begun) }
 
 func (s *progress) run() {
 	defer close(s.done)
@@ -58,58 +53,24 @@ func (s *progress) run() {
 		case <-t.C:
 		}
 		acked := s.ledger.AckedOps()
-		rate := float64(acked-last) / time.Since(at).Seconds()
+		count := fmt.Sprintf("%d acknowledged, %.0f/s", acked, float64(acked-last)/time.Since(at).Seconds())
 		last, at = acked, time.Now()
 		if s.terminal {
-			s.drawBar(acked, rate)
-		} else if acked > 0 {
-			s.printLine("", "%d acknowledged, %.0f/s", acked, rate)
+			s.drawBar(s.formatBar() + "  " + count)
+		} else if acked > 0 && !s.hasTokens() {
+			s.PrintLine("", "%s", count)
 		}
 	}
 }
 
-// drawBar redraws the progress bar in the last line.
-func (s *progress) drawBar(acked int, rate float64) {
+func (s *progress) formatBar() string {
 	const width = 30
-	part := min(1, s.elapsed().Seconds()/75)
-	full := int(part * width)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	fmt.Fprintf(
-		s.w,
-		"\r\x1b[K%6.1fs  [%s%s]  %d acknowledged, %.0f/s",
-		s.elapsed().Seconds(),
-		strings.Repeat("=", full),
-		strings.Repeat(" ", width-full),
-		acked,
-		rate,
-	)
-	s.bar = true
-}
-
-// printLine prints a permanent line with the elapsed time and the label what.
-func (s *progress) printLine(what, format string, args ...any) {
-	if s.w == nil {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.clearBar()
-	fmt.Fprintf(s.w, "%6.1fs  %-9s %s\n", s.elapsed().Seconds(), what, fmt.Sprintf(format, args...))
-}
-
-// clearBar erases the progress bar. The caller must hold mu.
-func (s *progress) clearBar() {
-	if s.bar {
-		fmt.Fprint(s.w, "\r\x1b[K")
-		s.bar = false
-	}
+	full := int(min(1, s.elapsed().Seconds()/75) * width)
+	return "[" + strings.Repeat("=", full) + strings.Repeat(" ", width-full) + "]"
 }
 
 func (s *progress) close() {
 	s.once.Do(func() { close(s.quit) })
 	<-s.done
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.clearBar()
+	s.EndLine()
 }

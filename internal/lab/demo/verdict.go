@@ -36,7 +36,7 @@ func (d *demo) checkOutcome(ctx context.Context, short bool) Result {
 	d.fetchRecords(ctx, &h)
 	d.load.Detach(ctx)
 	h.Finals = d.readAllFinal(ctx, &h)
-	d.progress.printLine("judge", "%d final reads through nodes other than the owner", len(h.Finals))
+	d.progress.PrintLine("judge", "%d final reads through nodes other than the owner", len(h.Finals))
 	verdict := d.verifyCluster(ctx)
 	d.recorder.collect(ctx)
 	h.OwnershipIntervals = d.recorder.allIntervals()
@@ -171,8 +171,8 @@ func (d *demo) buildResult(h *checker.History, v admin.Verdict, short bool) Resu
 		Pivots: h.CountPivots(), Failovers: len(took),
 		PivotPauseUS: checker.QuantilesOf(h.Pauses()), FailoverUS: checker.QuantilesOf(took),
 		Sessions: len(h.Keys), AbortedMoves: int(d.mover.aborted.Load()),
-		Drains: d.drains, Kills: d.kills, Stalls: d.stalls, LeaderPauses: d.pauses, Rolled: d.rolled,
-		FinalReads: len(h.Finals), Verify: v, Seed: d.Seed,
+		Drains: d.drains, Partitions: d.partitions, Kills: d.kills, Stalls: d.stalls, LeaderPauses: d.pauses, Rolled: d.rolled,
+		FinalReads: len(h.Finals), Verify: v, Seed: d.Seed, Stream: d.stream,
 	}
 	out.DoubleOwned += max(0, v.DoubleOwned+v.Overlaps)
 	out.AbortedWhy = map[string]int{}
@@ -214,6 +214,7 @@ func (d *demo) checkCoverage(out *Result, short bool) {
 		return
 	}
 	need(out.Drains == 1, "no drain was completed")
+	need(!d.Kill || !localcluster.CanPartition || out.Partitions == 1, "no node was cut off")
 	need(!d.Kill || out.Kills >= 2 && out.Stalls >= 1, "%d of 2 nodes were killed, %d of 1 stalled past failover", out.Kills, out.Stalls)
 	need(!d.Kill || out.LeaderPauses >= leaderPausesPerPhase, "%d of %d leaders were paused", out.LeaderPauses, leaderPausesPerPhase)
 	need(!d.Kill || out.Failovers >= 1, "no session failed over")
