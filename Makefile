@@ -46,8 +46,13 @@ release-native: ## only the archive, deb and rpm for this machine
 	TOOLS=$(TOOLS) deploy/package/release.sh $(RELEASE) $$($(GO) env GOOS)_$$($(GO) env GOARCH)
 
 .PHONY: demo
-demo: build ## three real nodes, live sessions, kills, restarts, and a verdict
+demo: build ## three real nodes, live sessions and a stream, a partition, kills, restarts, and a verdict
 	bin/baton demo
+
+.PHONY: example-workers
+example-workers: ## a stream of tokens through a drain, a partition and a kill, on three voters and three workers of cmd/node
+	$(GO) build $(FEWER_GCS) -o bin/example/ ./cmd/node ./examples/workers
+	bin/example/workers bin/example/node
 
 .PHONY: example-game
 example-game: build sdk ## a multiplayer game in TypeScript on three nodes; needs Node.js

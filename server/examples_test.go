@@ -66,24 +66,6 @@ func build(t *testing.T, out string, packages ...string) {
 	}
 }
 
-// TestMigrateExample runs the program that moves a session under its own calls.
-func TestMigrateExample(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("takes long: make soak")
-	}
-	bin := filepath.Join(t.TempDir(), "migrate")
-	build(t, bin, "../examples/migrate")
-	out, err := exec.CommandContext(rig.Context(t), bin, "4").CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	text := string(out)
-	if strings.Count(text, "moved from ") != 4 || strings.Contains(text, "gap true") || !strings.Contains(text, "4 moves, ") {
-		t.Fatalf("the example said %q", text)
-	}
-}
-
 // TestTicket compares with what the JavaScript client writes.
 func TestTicket(t *testing.T) {
 	const want = "eyJpZCI6InJvb20tNyIsInNlY3JldCI6IkFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE9In0="

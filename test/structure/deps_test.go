@@ -54,7 +54,7 @@ func TestServerLinksNoS3Client(t *testing.T) {
 	}
 }
 
-// TestApplicationsLinkNoDemo: only Baton's own programs have the commands demo, bench, drill and test-engine.
+// TestApplicationsLinkNoDemo: only the programs that import cli/extras have the commands demo, bench, drill and test-engine.
 func TestApplicationsLinkNoDemo(t *testing.T) {
 	t.Chdir(root)
 	out, err := exec.Command("go", "list", "-deps", "./examples/server", "./examples/agent").Output()

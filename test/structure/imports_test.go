@@ -123,18 +123,20 @@ var importTable = map[string]string{
 	"internal/leader/archiver":            "internal/transfer admin fsm internal/archive internal/env internal/wire server/backup store",
 	"server/auth":                         "internal/env internal/env/livefile internal/wire server",
 	"internal/lab/checker":                "admin",
-	"internal/lab/localcluster":           "admin internal/observe/dashboard internal/lab/pages internal/net/httphost internal/gateway/web/jsclient pki",
+	"internal/lab/localcluster":           "internal/lab/mesh admin internal/observe/dashboard internal/lab/pages internal/net/httphost internal/gateway/web/jsclient pki",
 	"internal/lab/pages":                  "",
 	"internal/lab/mesh":                   "",
 	"internal/lab/workload":               "internal/lab/checker internal/lab/localcluster",
 	"cmd/baton":                           "cli cli/extras",
-	"cmd/node":                            "cli cli/extras",
-	"internal/lab/cliext":                 "",
+	"cmd/node":                            "cmd/node/chat server cli cli/extras",
+	"cmd/node/chat":                       "server",
+	"internal/lab/cliext":                 "server",
 	"cli/extras":                          "internal/lab/cliext internal/lab/demo internal/lab/localcluster internal/lab/scaffold internal/lab/testengine",
 	"internal/lab/testengine":             "batontest internal/client internal/net/memnet internal/env internal/lab/memcluster internal/lab/memlog internal/node/admission internal/wire internal/worker internal/worker/app internal/worker/backend internal/worker/handler internal/worker/muxparts internal/worker/room migrate server store",
 	"internal/lab/scaffold":               "",
-	"internal/lab/demo":                   "admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
+	"internal/lab/demo":                   "cmd/node/chat server admin internal/lab/checker internal/lab/localcluster internal/lab/workload",
 	"cli":                                 "internal/node/recovery cluster/datadir internal/rehearsal internal/env internal/transfer admin fsm internal/archive internal/operator/restore internal/observe/dashboard internal/lab/cliext server/auth internal/lab/checker internal/lab/localcluster internal/lab/workload internal/gateway/redis internal/net/httphost internal/env/livefile internal/env/steady internal/node/supervise internal/pki pki server server/backup server/backup/s3 internal/env/fileowner internal/node/resources",
+	"examples/workers":                    "admin internal/lab/demo internal/lab/localcluster migrate",
 	"examples":                            "cli pki server",
 }
 
@@ -173,7 +175,7 @@ func TestImportTable(t *testing.T) {
 		switch {
 		case pkg == ".":
 			pkg = ""
-		case strings.HasPrefix(pkg, "examples/"):
+		case strings.HasPrefix(pkg, "examples/") && pkg != "examples/workers": // users copy cmd/node, and not its driver
 			pkg = "examples"
 		}
 		seen[pkg] = true

@@ -150,7 +150,8 @@ func eachTestFile(t *testing.T, visit func(path string, source []byte)) {
 
 // nodeStarters are the functions that start a node, or prepare a cluster to start.
 var nodeStarters = []string{
-	"testcluster.Start", "testcluster.New", "localcluster.New", "server.Open", "server.Run", "cluster.Open", "cli.Main",
+	"testcluster.Start", "testcluster.New", "localcluster.New", "localcluster.NewWithProxies",
+	"server.Open", "server.Run", "cluster.Open", "cli.Main",
 }
 
 // TestQuickTestsStartNoNode keeps make test quick. The test of test/rig/testcluster is its one exception.
