@@ -16,6 +16,7 @@ type testApp struct {
 	onAlarm     func(*handler.Tx, string, []byte) error
 	onFreeze    func(string, handler.Fence) ([]byte, error)
 	onResume    func(string, uint64, []byte, bool)
+	onStream    func(*handler.Tx, *handler.StreamEvent, []byte) error
 	// onHook runs the hooks that hooks lists.
 	onHook func(*handler.Tx) error
 	hooks  handler.Hooks
@@ -58,6 +59,8 @@ func (a *testApp) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 	switch {
 	case c.Origin == handler.FromAlarm:
 		return nil, a.onAlarm(tx, c.Method, c.Payload)
+	case c.Origin == handler.FromStream:
+		return nil, a.onStream(tx, c.Stream, c.Payload)
 	case c.Origin > handler.FromAlarm:
 		return nil, a.onHook(tx)
 	case a.methods[c.Method].Kind == handler.MethodRead:

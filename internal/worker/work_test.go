@@ -42,6 +42,7 @@ type workWorld struct {
 	secret []byte
 	owner  string
 	client *client
+	stream string // the id of the client's stream
 	calls  uint64 // the last seq of the node "b"
 }
 
@@ -56,6 +57,7 @@ func newWorkWorld(t *testing.T, hooks handler.Hooks) *workWorld {
 	}
 	w.world = newWorldWith(t, func(m *testApp) {
 		m.hooks, m.onHook = hooks, count
+		serveStream(m, count)
 		m.OnAlarm(func(tx *handler.Tx, _ string, _ []byte) error { return count(tx) })
 		m.Handle("count", func(tx *handler.Tx, _ []byte) ([]byte, error) { return nil, count(tx) })
 		m.Handle("todo", func(tx *handler.Tx, _ []byte) ([]byte, error) { tx.Delete("todo"); return nil, count(tx) })
@@ -131,6 +133,15 @@ func (w *workWorld) sendWorkFromClient() {
 	w.client.request(1, 0, "count", "")
 }
 
+func (w *workWorld) sendWorkOnStream() {
+	w.attach()
+	if w.stream == "" {
+		w.allowStreams()
+		w.stream = w.client.openStream()
+	}
+	w.client.say(w.stream, 1, 0, 0)
+}
+
 // workOrigins lists each kind of work.
 var workOrigins = map[string]struct {
 	hooks handler.Hooks
@@ -158,6 +169,15 @@ var workOrigins = map[string]struct {
 			return append(resp.GetReplies(), resp.GetRefusal())[0].GetCode()
 		},
 		givesUp: true,
+	},
+	"stream": {
+		begin: (*workWorld).sendWorkOnStream,
+		retry: func(w *workWorld) wire.Code {
+			w.sendWorkOnStream()
+			return w.client.streamOutput(func(out *wire.StreamOutput) bool { return out.GetTaken() == 1 || out.GetEnd() != nil }).
+				GetEnd().
+				GetCode()
+		},
 	},
 	"timer":      {begin: func(w *workWorld) { w.call("alarm", "") }},
 	"message":    {begin: func(w *workWorld) { w.call("send", "") }},

@@ -71,7 +71,12 @@ var features = []feature{
 	},
 	{"read what a task has emitted", "TypedTask.Output", "tx.output task.output", "tx.output t.output"},
 	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call", "t.call"},
-	{"handle streams", "", "streams tx.stream tx.streams task.stream", "@stream tx.stream tx.streams t.stream"},
+	{
+		"handle streams",
+		"server.HandleStream server.FindStream server.OpenStreams server.TaskStream",
+		"streams tx.stream tx.streams task.stream",
+		"@stream tx.stream tx.streams t.stream",
+	},
 	{"act when an alarm or a task's result keeps failing", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure", "@on_failure"},
 	{"act when the session expires", "Mux.OnExpiry", "onExpiry", "@on_expiry"},
 	{"relay [signals](../guides/signals.md#signals)", "Mux.RelaySignal", "signals", "SessionType.relay"},

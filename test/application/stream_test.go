@@ -582,3 +582,22 @@ func TestTaskWhoseCheckpointDoesNotFitLeavesNoHole(t *testing.T) {
 		}
 	})
 }
+
+// TestSenderDoesNotWaitForRoundTrips: so many small messages are on their way at once that a round trip of 100 ms
+// allows far more than 200 a second.
+func TestSenderDoesNotWaitForRoundTrips(t *testing.T) {
+	var waiting atomic.Bool
+	hold := func(tx *server.Tx, s *talkServer, m string) error {
+		if waiting.Load() {
+			return server.ErrLater
+		}
+		return countAndEcho(tx, s, m)
+	}
+	run(t, serveTalk(talkHooks{Message: hold}), func(t *testing.T, a *app) {
+		waiting.Store(true)
+		st := openTalk(t, a.open("s"), 0)
+		sendNumbers(t, st, 0, 1000, 0) // it would block if the window were smaller
+		waiting.Store(false)
+		recvNumbers(t, st, 0, 1000)
+	})
+}

@@ -99,7 +99,8 @@ const failuresCard = failures =>
     ),
   )
 
-function contentCards({ keys, key_count: keyCount, collections, alarms, tasks }, { clients, total, unreachable }) {
+function contentCards(contents, { clients, total, unreachable }) {
+  const { keys, key_count: keyCount, collections, alarms, tasks, streams } = contents
   return html(
     'div',
     { class: 'columns two' },
@@ -163,6 +164,21 @@ function contentCards({ keys, key_count: keyCount, collections, alarms, tasks },
         ['Attempts', t => t.attempts, 'number'],
       ),
     ),
+    streams?.length > 0 &&
+      card(
+        'Streams',
+        '',
+        table(
+          streams,
+          '',
+          ['Stream', s => name(s.name)],
+          ['Member', s => name(s.member)],
+          ['State', s => badge(s.state === 'open' ? 'good' : 'dim', s.state)],
+          ['Taken', s => count(s.taken), 'number'],
+          ['Sent', s => count(s.sent), 'number'],
+          ['Backlog', s => bytes(s.backlog_bytes), 'number'],
+        ),
+      ),
   )
 }
 

@@ -1,0 +1,156 @@
+package server_test
+
+import (
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
+)
+
+var echoStream = baton.Stream[struct{}, int, int]("echo")
+
+// echoMux returns handlers that count and echo the messages of a stream.
+func echoMux() *server.Mux {
+	mux := server.KV()
+	server.HandleStream(mux, echoStream, server.StreamHooks[struct{}, int, int]{
+		Message: func(tx *server.Tx, s *server.Stream[int], m int) error {
+			if _, err := tx.Incr("n", 1); err != nil {
+				return err
+			}
+			return s.Send(m)
+		},
+	})
+	return mux
+}
+
+// echoNumbers sends the numbers from first to before end as fast as the stream takes them, and checks their echoes.
+func echoNumbers(t testing.TB, s *baton.ClientStream[int, int], first, end int) {
+	ctx := t.Context()
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	sender.Go(func() {
+		for n := first; n < end && s.Send(ctx, n) == nil; n++ {
+		}
+	})
+	for n := first; n < end; n++ {
+		if got, err := s.Recv(ctx); got != n || err != nil {
+			t.Errorf("got %d, %v; want %d", got, err, n)
+			return
+		}
+	}
+}
+
+// TestStreamThroughAMoveADeployAndAKill also shows the stream to an operator.
+func TestStreamThroughAMoveADeployAndAKill(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, testcluster.Options{Mux: echoMux})
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "s", Node: "n1"})
+	rig.Must(t, err)
+	stream, err := echoStream.Open(ctx, s, struct{}{})
+	rig.Must(t, err)
+	const each = 1000
+	for i, fault := range []func(){
+		func() { c.moveTo(ctx, c.Admin(), "s", "n2") },
+		func() {
+			rig.Must(t, c.Nodes[1].Shutdown(ctx))
+			rig.Must(t, c.Open(1))
+		},
+		func() { c.Kill(c.ownerIndex(s)) },
+	} {
+		var echoes sync.WaitGroup
+		echoes.Go(func() { echoNumbers(t, stream, i*each, (i+1)*each) })
+		fault()
+		echoes.Wait()
+	}
+	if v, err := s.Get(ctx, "n"); string(v.Value) != "3000" {
+		t.Errorf("the state counts %q messages, %v", v.Value, err)
+	}
+	session, err := c.Admin().Session(ctx, "s")
+	rig.Must(t, err)
+	info := session.Contents
+	if len(info.Streams) != 1 || len(info.Alarms)+len(info.Collections) != 0 {
+		t.Fatalf("the session has %+v", info)
+	}
+	got := info.Streams[0]
+	got.Member, got.BacklogBytes = "", 0
+	if want := (admin.StreamInfo{Name: "echo", ID: stream.ID(), State: "open", Taken: 3000, Sent: 3000}); got != want {
+		t.Errorf("the operator sees %+v, want %+v", got, want)
+	}
+}
+
+// distantNetwork delays each packet that a client sends by a round trip.
+type distantNetwork struct {
+	env.OSNetwork
+	roundTrip time.Duration
+}
+
+type delayedPacket struct {
+	data []byte
+	to   net.Addr
+	due  time.Time
+}
+
+type distantConn struct {
+	net.PacketConn
+	roundTrip time.Duration
+	packets   chan delayedPacket
+	closed    chan struct{}
+}
+
+func (n distantNetwork) ListenPacket(addr string) (net.PacketConn, error) {
+	inner, err := n.OSNetwork.ListenPacket(addr)
+	if err != nil {
+		return nil, err
+	}
+	c := &distantConn{inner, n.roundTrip, make(chan delayedPacket, 4096), make(chan struct{})}
+	go func() {
+		for {
+			select {
+			case p := <-c.packets:
+				time.Sleep(time.Until(p.due))
+				_, _ = inner.WriteTo(p.data, p.to) // a packet may be lost
+			case <-c.closed:
+				return
+			}
+		}
+	}()
+	return c, nil
+}
+
+func (c *distantConn) WriteTo(data []byte, to net.Addr) (int, error) {
+	select {
+	case c.packets <- delayedPacket{append([]byte(nil), data...), to, time.Now().Add(c.roundTrip)}:
+	default:
+	}
+	return len(data), nil
+}
+
+func (c *distantConn) Close() error {
+	close(c.closed)
+	return c.PacketConn.Close()
+}
+
+// BenchmarkDistantStream reports how many small messages one stream carries in each direction, over a link with a round
+// trip of 100 ms.
+func BenchmarkDistantStream(b *testing.B) {
+	c := startCluster(b, testcluster.Options{Mux: echoMux})
+	cfg := baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Network: distantNetwork{roundTrip: 100 * time.Millisecond}}
+	client, err := baton.Dial(b.Context(), cfg)
+	rig.Must(b, err)
+	defer client.Close()
+	s, err := client.Open(b.Context(), baton.OpenOptions{})
+	rig.Must(b, err)
+	stream, err := echoStream.Open(b.Context(), s, struct{}{})
+	rig.Must(b, err)
+	b.ResetTimer()
+	echoNumbers(b, stream, 0, b.N)
+	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "echoes/s")
+}
