@@ -3,6 +3,7 @@ package rpcnet
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -20,6 +21,8 @@ func marshal(t testing.TB, m proto.Message) []byte {
 	}
 	return b
 }
+
+const streamID = "0123456789abcdef01234567"
 
 // clientFrames is one good frame of each kind.
 func clientFrames() []*wire.ClientFrame {
@@ -56,6 +59,11 @@ func clientFrames() []*wire.ClientFrame {
 		{Kind: &wire.ClientFrame_Detach{Detach: &wire.DetachReq{}}},
 		{Kind: &wire.ClientFrame_Signal{Signal: &wire.Signal{Name: "cursor", Payload: []byte("1")}}},
 		{Kind: &wire.ClientFrame_SignalsWanted{SignalsWanted: &wire.SignalsWanted{Mark: 4}}},
+		{
+			Kind: &wire.ClientFrame_StreamInput{
+				StreamInput: &wire.StreamInput{Stream: streamID, Received: 7, Number: 2, Message: []byte{1, 'a'}},
+			},
+		},
 		{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: 4}}},
 		{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{}}},
 	}
@@ -85,6 +93,11 @@ func serverFrames() []*wire.ServerFrame {
 		{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: wire.Code_MOVED}}},
 		{Kind: &wire.ServerFrame_AckWanted{AckWanted: &wire.AckWanted{}}},
 		{Kind: &wire.ServerFrame_Signals{Signals: &wire.Signals{Epoch: 5, Signals: []*wire.Signal{{Name: "cursor", Tab: "~1"}}, Mark: 4}}},
+		{
+			Kind: &wire.ServerFrame_StreamOutput{
+				StreamOutput: &wire.StreamOutput{Stream: streamID, Taken: 2, First: 8, Pieces: [][]byte{{1}}},
+			},
+		},
 		standingFrame(),
 		successorFrame("b", time.Second),
 	}
@@ -125,7 +138,11 @@ func TestClientFramesAreChecked(t *testing.T) {
 		change(f)
 		return f
 	}
+	input := slices.IndexFunc(clientFrames(), func(f *wire.ClientFrame) bool { return f.GetStreamInput() != nil })
 	for name, f := range map[string]*wire.ClientFrame{
+		"stream: short id":           edit(input, func(f *wire.ClientFrame) { f.GetStreamInput().Stream = "1" }),
+		"stream: empty message":      edit(input, func(f *wire.ClientFrame) { f.GetStreamInput().Message = nil }),
+		"stream: reserved status":    edit(input, func(f *wire.ClientFrame) { f.GetStreamInput().Status = 1006 }),
 		"open: secret too short":     edit(1, func(f *wire.ClientFrame) { f.GetOpen().Secret = []byte("x") }),
 		"open: no nonce":             edit(1, func(f *wire.ClientFrame) { f.GetOpen().Nonce = nil }),
 		"open: no instance":          edit(1, func(f *wire.ClientFrame) { f.GetOpen().Instance = nil }),

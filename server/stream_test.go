@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
-var echoStream = baton.Stream[struct{}, int, int]("echo")
+var echoStream = baton.Stream[struct{}, int, int]("numbers")
 
 // echoMux returns handlers that count and echo the messages of a stream.
 func echoMux() *server.Mux {
@@ -81,7 +81,7 @@ func TestStreamThroughAMoveADeployAndAKill(t *testing.T) {
 	}
 	got := info.Streams[0]
 	got.Member, got.BacklogBytes = "", 0
-	if want := (admin.StreamInfo{Name: "echo", ID: stream.ID(), State: "open", Taken: 3000, Sent: 3000}); got != want {
+	if want := (admin.StreamInfo{Name: "numbers", ID: stream.ID(), State: "open", Taken: 3000, Sent: 3000}); got != want {
 		t.Errorf("the operator sees %+v, want %+v", got, want)
 	}
 }

@@ -96,6 +96,8 @@ func goAPI() map[string]bool {
 		"Handle": server.Handle[int, int], "HandleInternal": server.HandleInternal[int, int], "HandleRead": server.HandleRead[int, int],
 		"Key": server.Key[int], "List": server.List[int], "Map": server.Map[int], "Task": server.Task[int, int],
 		"HandleLiveState": server.HandleLiveState[int],
+		"HandleStream":    server.HandleStream[int, int, int], "FindStream": server.FindStream[int, int, int],
+		"OpenStreams": server.OpenStreams[int, int, int], "TaskStream": server.TaskStream[int, int, int],
 	} {
 		api["server."+name] = true
 	}
