@@ -35,6 +35,8 @@ type method struct {
 	write  Handler
 	read   ReadHandler
 	stream func(tx *Tx, e *handler.StreamEvent, payload []byte) error
+	// hasEndHook is set for a stream whose StreamHooks.End is not nil.
+	hasEndHook bool
 }
 
 // Handler runs one call. Its writes through tx commit together with the reply,

@@ -19,7 +19,8 @@ type StreamHooks[Arg, In, Out any] struct {
 	// Message runs for each message of the client. After [ErrLater] it runs again for the same message. Any other
 	// error closes the stream, and the later messages never run. If Message is nil, a message is such an error.
 	Message func(tx *Tx, s *Stream[Out], m In) error
-	// End runs when the client has ended its messages. If End is nil, the stream closes.
+	// End runs when the client has ended its messages. If End is nil, the stream closes, but only when
+	// the session has no task whose key or input contains the stream's id.
 	End func(tx *Tx, s *Stream[Out]) error
 	// Close runs once after the stream has closed, for whatever reason, unless the session is deleted. It cannot send.
 	// If it fails, it is retried and then reported like an alarm; see [Mux.OnAlarm].
@@ -53,7 +54,7 @@ func HandleStream[Arg, In, Out any](mux *Mux, stream baton.TypedStream[Arg, In, 
 	run := func(tx *Tx, e *handler.StreamEvent, payload []byte) error {
 		return hooks.run(tx, newStream(tx, stream, e.Stream), e, payload)
 	}
-	mux.register(stream.Name(), &method{Method: handler.Method{Kind: handler.MethodStream}, stream: run})
+	mux.register(stream.Name(), &method{Method: handler.Method{Kind: handler.MethodStream}, stream: run, hasEndHook: hooks.End != nil})
 }
 
 func (h StreamHooks[Arg, In, Out]) run(tx *Tx, s *Stream[Out], e *handler.StreamEvent, payload []byte) error {
@@ -73,10 +74,8 @@ func (h StreamHooks[Arg, In, Out]) run(tx *Tx, s *Stream[Out], e *handler.Stream
 		return h.Message(tx, s, m)
 	case e.Hook == handler.StreamMessage:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the stream %q takes no messages", name)
-	case e.Hook == handler.StreamInputEnd && h.End != nil:
-		return h.End(tx, s)
 	case e.Hook == handler.StreamInputEnd:
-		return s.Close()
+		return h.End(tx, s)
 	case e.Hook == handler.StreamClose && h.Close != nil:
 		end := e.Stream.End
 		return h.Close(tx, s, StreamEnd{Reason: StreamReason(end.GetReason().Label()), Err: end.Err()})
@@ -88,6 +87,9 @@ func (h StreamHooks[Arg, In, Out]) run(tx *Tx, s *Stream[Out], e *handler.Stream
 func (m *Mux) invokeStreamHook(r Request) error {
 	if r.method == nil || r.method.stream == nil {
 		return wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream %q", r.Method)
+	}
+	if r.stream.Hook == handler.StreamInputEnd && !r.method.hasEndHook {
+		return handler.ErrNoEndHook
 	}
 	_, err := m.invoke(r)
 	if r.stream.Hook == handler.StreamMessage && errors.Is(err, ErrLater) {

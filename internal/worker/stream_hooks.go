@@ -56,6 +56,9 @@ func (w *Worker) runStreamHook(tx *handler.Tx, r *request, payload []byte) ([]by
 		}
 	}
 	_, err := w.app.Invoke(tx, call)
+	if err == handler.ErrNoEndHook {
+		return nil, tx.EndByDefault(call.Stream.Stream.ID)
+	}
 	return nil, err
 }
 

@@ -198,6 +198,19 @@ func TestStreamOfATaskGoesOnAtItsCheckpoint(t *testing.T) {
 	})
 }
 
+func TestEndOfTheClientsMessagesDoesNotCutATasksAnswer(t *testing.T) {
+	sp := &speaker{pause: 20 * time.Millisecond}
+	run(t, sp.register, func(t *testing.T, a *app) {
+		st := openTalk(t, a.open("s"), 50)
+		st.CloseSend()
+		recvNumbers(t, st, 0, 50)
+		wantEOF(t, st)
+		if err := st.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // TestCutStreamDoesNotEndCleanly: the task returns nil when its time is up.
 func TestCutStreamDoesNotEndCleanly(t *testing.T) {
 	sp := &speaker{pause: 20 * time.Millisecond, options: []server.TaskOption{server.TaskTimeout(time.Second), server.TaskAttempts(2)}}

@@ -1,6 +1,8 @@
 // Package chat is the application of cmd/node. A client sends prompts on a stream, gets each answer token by token, and
 // is billed for the tokens. In place of a language model, a task repeats the prompt word by word.
 //
+// When the client has ended its prompts, the stream closes after the last answer.
+//
 // Nothing here handles a move or a crash. Each hook takes effect once, and each token commits with its checkpoint.
 package chat
 
@@ -31,30 +33,17 @@ const tokenEvery = 80 * time.Millisecond
 // usage counts what a session is billed for, by unit. The key-value methods cannot change a collection.
 var usage = server.Map[uint64]("usage")
 
-// progress is the data that the session keeps with each stream.
-type progress struct {
-	Answering bool // a task is sending an answer
-	Ended     bool // the client will send no further prompt
-}
-
 // Handle adds the application to mux. worker is the name of this node.
 func Handle(mux *server.Mux, worker string) {
 	answer := server.Task(mux, "answer", model{worker}.answer, endAnswer)
 	server.HandleStream(mux, Stream, server.StreamHooks[struct{}, string, Token]{
 		Message: func(tx *server.Tx, s *server.Stream[Token], prompt string) error {
-			var p progress
-			if err := s.Data(&p); err != nil {
-				return err
-			}
-			if p.Answering {
+			err := answer.WithKey(s.ID()).Start(tx, prompt)
+			if baton.CodeOf(err) == baton.CodeTaskRunning {
 				return server.ErrLater // one answer at a time
 			}
-			if err := s.SetData(progress{Answering: true}); err != nil {
-				return err
-			}
-			return answer.WithKey(s.ID()).Start(tx, prompt)
+			return err
 		},
-		End:   endPrompts,
 		Close: bill,
 	})
 	server.HandleRead(mux, Billed, func(v *server.View, _ struct{}) (uint64, error) {
@@ -90,33 +79,10 @@ func (m model) answer(t *server.TaskCtx, prompt string) (struct{}, error) {
 
 // endAnswer is the result handler of the task. If the task has failed for good, the client gets that failure.
 func endAnswer(tx *server.Tx, _ struct{}, failure error) error {
-	s, isOpen := server.FindStream(tx, Stream, tx.TaskKey())
-	if !isOpen {
-		return nil
-	}
-	var p progress
-	if err := s.Data(&p); err != nil {
-		return err
-	}
-	switch {
-	case failure != nil:
+	if s, isOpen := server.FindStream(tx, Stream, tx.TaskKey()); isOpen && failure != nil {
 		return s.Fail(failure)
-	case p.Ended:
-		return s.Close()
 	}
-	return s.SetData(progress{})
-}
-
-// endPrompts runs when the client has sent its last prompt. If an answer is running, endAnswer closes the stream.
-func endPrompts(_ *server.Tx, s *server.Stream[Token]) error {
-	var p progress
-	if err := s.Data(&p); err != nil {
-		return err
-	}
-	if p.Answering {
-		return s.SetData(progress{Answering: true, Ended: true})
-	}
-	return s.Close()
+	return nil
 }
 
 // bill adds a stream's tokens to the session's usage. It runs once for each stream, however the stream has ended.

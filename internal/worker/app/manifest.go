@@ -52,7 +52,9 @@ type sessionType struct {
 type handlerSpec struct {
 	Internal bool `json:"internal"`
 	// Relay is set for a signal that has no handler, and that the node passes straight to the session's other clients.
-	Relay     bool    `json:"relay"`
+	Relay bool `json:"relay"`
+	// OnEnd is set for a stream that has a hook for the end of its client's messages.
+	OnEnd     bool    `json:"on_end"`
 	Attempts  uint32  `json:"attempts"`
 	TimeoutMS float64 `json:"timeout_ms"`
 	BackoffMS float64 `json:"backoff_ms"`

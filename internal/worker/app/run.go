@@ -115,6 +115,8 @@ func (r *run) chooseApp() (app choice, err error) {
 	case err != nil:
 		r.pool.recordPostponed(req.Session, req.Name, err)
 		return app, err
+	case req.Kind == kindStreamEnd && !app.handler.OnEnd:
+		return app, handler.ErrNoEndHook
 	case isMethod && app.handler.Internal && !r.view.MayCallInternal():
 		return app, wire.Errorf(
 			wire.Code_PERMISSION_DENIED,

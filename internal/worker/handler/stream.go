@@ -46,6 +46,9 @@ type StreamEvent struct {
 // the hook runs again after a pause.
 var ErrLater error = NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the stream's hook takes the message later")}
 
+// ErrNoEndHook is the result of Application.Invoke for StreamInputEnd if the stream has no such hook.
+var ErrNoEndHook error = wire.Errorf(wire.Code_UNKNOWN_METHOD, "the stream has no hook for the end of its client's messages")
+
 var (
 	// ErrStreamEnded is the error for a use of a stream that is not open.
 	ErrStreamEnded = wire.Errorf(wire.Code_STREAM_ENDED, "the stream has closed, so nothing more can be sent")

@@ -1,7 +1,9 @@
 package handler
 
 import (
+	"bytes"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -132,6 +134,18 @@ func (tx *Tx) TakeMessage(id string, message wire.StreamPiece) (StreamInfo, erro
 	record.Taken++
 	record.InputEnded = message.Format() == wire.StreamInputEnd
 	return DescribeStream(t, tx.streamList(id)), nil
+}
+
+// EndByDefault does what follows the end of a client's messages if the stream has no hook for that: it closes the
+// stream. But the client would take a clean end for the end of an answer that a task is still sending. So EndByDefault
+// fails with ErrLater while the session has a task whose key or input contains the stream's id.
+func (tx *Tx) EndByDefault(id string) error {
+	for _, t := range tx.allTimers() {
+		if t.GetId().IsTask() && (strings.Contains(t.GetId().GetKey(), id) || bytes.Contains(t.GetPayload(), []byte(id))) {
+			return ErrLater
+		}
+	}
+	return tx.CloseStream(id, &wire.StreamEnd{})
 }
 
 // ReleaseStream deletes the messages that wait for a stream's client. If the stream is open, it closes with the given

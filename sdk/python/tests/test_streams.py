@@ -26,7 +26,7 @@ async def run_hook(event, hook, *, data=Any, stream=None, **fields):
     if hook:
         getattr(talk, event)(hook)
     async with connected(room) as peer:
-        assert peer.hello["types"]["s"]["streams"] == {"talk": {}}
+        assert peer.hello["types"]["s"]["streams"] == {"talk": {"on_end": True} if event == "end" else {}}
         result = await peer.exchange("talk", kind=f"stream_{event}", state={}, stream=stream or entry(), **fields)
     return {name: value for name, value in result.items() if name not in ("type", "id")}
 
@@ -85,7 +85,6 @@ async def test_message_is_validated(annotation, format, input, expected):
 async def test_defaults_of_hooks():
     assert await run_hook("open", None) == {}
     assert (await run_hook("message", None))["error"]["code"] == "bad_payload"
-    assert await run_hook("end", None) == {"streams": [{"op": "close", "id": "a"}]}
     assert await run_hook("close", None, stream=entry(end={"reason": "lost"})) == {}
 
 

@@ -25,7 +25,7 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
           timeout_ms: options?.timeoutMs,
           backoff_ms: options?.backoffMs,
         })),
-        ...(type.streams.size > 0 && { streams: describe(type.streams, () => ({})) }),
+        ...(type.streams.size > 0 && { streams: describe(type.streams, ({ end, inMemory }) => (end || inMemory ? { on_end: true } : {})) }),
         ...(type.stateVersion > 0 && { state_version: type.stateVersion }),
         ...(type.signals.size > 0 && { signals: describeSignals(type) }),
         ...((type.memory || type.tick || type.signalHandlers.size > 0) && { room: true }),

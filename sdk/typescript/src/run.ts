@@ -159,7 +159,7 @@ function invokeStreamHook(hooks: StreamDefinition, run: RunMessage, tx: Tx<objec
   if (!streams.isOpen(stream!)) return undefined
   if (kind === 'stream_open')
     return validate(hooks.argument, 'argument', inputOf(run), argument => hooks.open?.(tx, s, argument))
-  if (kind === 'stream_end') return hooks.end ? hooks.end(tx, s) : s.close()
+  if (kind === 'stream_end') return hooks.end ? hooks.end(tx, s) : s.close() // a socket closes behind its queue
   if (!hooks.message) throw new AppError('bad_payload', `the stream "${run.name}" takes no messages`)
   return validate(hooks.incoming, 'message', messageOf(run), message => hooks.message!(tx, s, message))
 }

@@ -195,7 +195,7 @@ class Definition:
         for name, stream in self.streams.items():
             for kind in stream.hooks.keys() & {"stream_open", "stream_message"}:
                 stream.hooks[kind].check_types(kind)
-            entry.setdefault("streams", {})[name] = {}
+            entry.setdefault("streams", {})[name] = {"on_end": True} if "stream_end" in stream.hooks else {}
         if self.relayed:
             entry["signals"] = {name: {"relay": True} for name in self.relayed}
         if self.state_version:

@@ -88,8 +88,6 @@ async def _run_stream_hook(definition: Definition, run: Message, tx: Tx[Any]) ->
         await hook.function(tx, stream, *hook.decode_input(input))
     elif kind == "stream_message":
         raise AppError("bad_payload", f"the stream {name} takes no messages")
-    elif kind == "stream_end":
-        stream.close()
 
 
 def _stream_end(run: Message) -> StreamEnd:
