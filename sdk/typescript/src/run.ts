@@ -75,8 +75,11 @@ function runOnState(
       changes: run.kind === 'query' ? noChanges : draft.collectChanges(),
       effects,
     }
-    if (streams)
-      effects.streams = streams.finish(() => Buffer.byteLength(encodeResult(0, outcome)) + (edits?.bytes ?? 0))
+    const measure = () => ({
+      bytes: Buffer.byteLength(encodeResult(0, outcome)) + (edits?.bytes ?? 0),
+      items: edits?.count ?? 0,
+    })
+    if (streams) effects.streams = streams.finish(measure)
     return outcome
   }
   const succeed = (value: unknown) => {

@@ -1,7 +1,7 @@
 // Streams in handlers and tasks, against a scripted node.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AppError, defineSession, shape, task } from 'baton-sdk'
+import { AppError, defineSession, list, shape, task } from 'baton-sdk'
 import { z } from 'zod'
 import { connectApp } from './peer.js'
 
@@ -157,7 +157,7 @@ test('what a stream cannot carry is refused in the handler', async t => {
     [s => s.send('\ud800'), /surrogate/],
     [s => [1, 2, 3].forEach(n => s.send(mib + n)), /3 MiB/],
     [(_, tx) => tx.streams.forEach(s => s.send(mib)), /16 MiB/],
-    [s => Array.from({ length: 4096 }, () => s.send(1)), /at most 3840 messages/],
+    [s => Array.from({ length: 4097 }, () => s.send(1)), /at most 4096 messages/],
     [s => void (s.data = 'x'.repeat(4095)), /exceeds 4096 bytes/],
     [s => void (s.data = new Map()), /a Map/],
     [s => s.close(1006), /invalid status/],
@@ -410,6 +410,25 @@ test('streams close if the room cannot tell whether their output was committed',
   assert.equal((await node.act(tx => tx.streams.length)).reply, 0)
   assert.deepEqual((await node.serveCall()).streams, [lost('a'), lost('b')])
   assert.equal(node.sockets, sockets, 'the memory stays')
+})
+
+test('a stream closes as lost if its clean end may have been dropped', async t => {
+  const node = await SocketNode.start(t, { saveMemory() {} })
+  await node.act(tx => tx.stream('a').close(), true)
+  node.version = 'renamed'
+  assert.deepEqual((await node.act(() => {})).streams, [lost('a')])
+})
+
+test('a handler that writes much leaves the queues to the room', async t => {
+  const node = await SocketNode.start(t, { collections: { notes: list() } })
+  for (const notes of [Array(4000).fill(0), Array(3).fill('x'.repeat(900_000))]) {
+    const { streams } = await node.act(tx => {
+      for (const note of notes) tx.notes.append(note)
+      tx.stream('a').send('later')
+    })
+    assert.equal(streams, undefined)
+    assert.deepEqual((await node.serveCall()).streams, [{ op: 'send', id: 'a', text: 'later' }])
+  }
 })
 
 test('a refused stream costs no memory', async t => {

@@ -5,8 +5,7 @@ import type { Failure } from '../protocol.js'
 import { InvalidValueError, LimitError } from '../refusals.js'
 import { encodePayload, type Payload } from './payload.js'
 
-/** The node takes 4,096 operations. Each of a session's 128 streams may need one for its data and one for its end. */
-export const maxSends = 4096 - 2 * 128
+const maxSends = 4096
 /** The limits of a handler's messages: with equal payloads counted once, and counted for each stream. */
 const maxDistinctBytes = 3 << 20
 export const maxExpandedBytes = 16 << 20

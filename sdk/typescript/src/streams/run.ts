@@ -10,7 +10,8 @@ import { InvalidValueError } from '../refusals.js'
 import type { Draft } from '../state.js'
 import { cleanClosing, type Closing, failedClosing, Operations } from './operations.js'
 import { toPayload } from './payload.js'
-import { memoryLost, type Socket } from './socket.js'
+import { closed, memoryLost, open, type Socket } from './socket.js'
+import type { Size } from './sockets.js'
 import type { HasSocket, Postponable, Stream, StreamSocket } from './types.js'
 
 /** Reports whether a stream's messages go through a socket in the session's memory. */
@@ -38,8 +39,9 @@ export class RunStreams {
     const sockets = memory?.sockets
     sockets?.closeOthers(this.#open)
     for (const entry of this.#open.values()) {
-      if (isInMemory(type, entry) && !sockets?.get(entry.id) && !this.#opens(entry))
-        this.operations.close(entry.id, memoryLost)
+      // The socket of an open stream is closed only if the node has dropped the result that had its end.
+      const hasSocket = (sockets?.get(entry.id)?.readyState ?? closed) !== closed
+      if (isInMemory(type, entry) && !hasSocket && !this.#opens(entry)) this.operations.close(entry.id, memoryLost)
     }
   }
 
@@ -59,7 +61,7 @@ export class RunStreams {
 
   isOpen({ id }: StreamEntry): boolean {
     const socket = this.peekSocket(id)
-    return this.#open.has(id) && !this.operations.isClosed(id) && (socket?.readyState ?? 1) === 1
+    return this.#open.has(id) && !this.operations.isClosed(id) && (socket?.readyState ?? open) === open
   }
 
   checkRunning(): void {
@@ -94,8 +96,8 @@ export class RunStreams {
     if (this.isPostponed) throw new InvalidValueError('the memory cannot change after later: return from the hook')
   }
 
-  /** Returns the operations of a handler that has succeeded. `usedBytes` returns the size of the rest of its result. */
-  finish(usedBytes: () => number): string[] {
+  /** Returns the operations of a handler that has succeeded. `measure` returns the size of the rest of its result. */
+  finish(measure: () => Size): string[] {
     const { memory, run } = this
     for (const [id, handle] of this.#handles) if (this.#open.has(id)) handle.saveData()
     if (run.kind === 'stream_open') this.takeSocket(run.stream!)
@@ -104,7 +106,7 @@ export class RunStreams {
     // A handler that has left the memory alone takes no parts. Otherwise a refusal of its result would cost the memory.
     if (sockets?.delayMs !== undefined && (memory!.isChanged || run.kind === 'load' || run.kind === 'save')) {
       const before = this.operations.count
-      sockets.drain(this.#open, this.operations, usedBytes())
+      sockets.drain(this.#open, this.operations, measure())
       if (this.operations.count > before) memory!.change()
     }
     return this.operations.encode()
@@ -122,7 +124,7 @@ export class RunStreams {
 }
 
 /** The socket of a stream that the memory has never had. */
-const closedSocket: StreamSocket = Object.freeze({ readyState: 3, bufferedAmount: 0, send() {}, close() {} })
+const closedSocket: StreamSocket = Object.freeze({ readyState: closed, bufferedAmount: 0, send() {}, close() {} })
 
 /** A run's copy of a stream's data, and the JSON from which it was made. */
 interface DataCopy {

@@ -12,9 +12,10 @@ const partLength = 64 << 10
 /** A JSON value cannot be cut into parts, so it must fit into one commit. */
 const maxValueBytes = 1 << 20
 
-const open = 1
+// The values of readyState.
+export const open = 1
 const closing = 2
-const closed = 3
+export const closed = 3
 
 /** The end of a stream whose memory is gone. The status asks a WebSocket's user to reconnect. */
 export const memoryLost: Closing = { lost: true, status: 1012, text: "the session's memory was built again" }

@@ -8,12 +8,18 @@
 // 2. Each run closes the streams whose socket the memory lacks as lost, in the same commit as its own effects.
 // 3. The room requests a run whenever a queue has output, or the memory is discarded.
 import type { StreamEntry } from '../protocol.js'
-import { maxExpandedBytes, maxSends, type Operations } from './operations.js'
+import { maxExpandedBytes, type Operations } from './operations.js'
 import { encodePayload } from './payload.js'
 import { memoryLost, type QueueBudget, Socket } from './socket.js'
 
-/** A run takes parts until its result has this size. That leaves a margin below the 3 MiB of a handler. */
-const resultBytes = 2 << 20
+/** The size of a result: the bytes of its JSON, and its changes of items. Each part of a message is an item too. */
+export interface Size {
+  bytes: number
+  items: number
+}
+
+/** A run takes parts until its result has this size. That leaves a margin below a handler's 3 MiB and 4,096 items. */
+const fullResult: Size = { bytes: 2 << 20, items: 1024 }
 /** A stream gets no part while its backlog is above this, and at most so much in one run. */
 const backlogHigh = 1 << 20
 /** The node closes a stream if all backlogs exceed 64 MiB. So with many streams, `backlogHigh` is a share of this. */
@@ -86,8 +92,9 @@ export class Sockets {
     this.#all.clear()
   }
 
-  /** Moves what fits from the queues into a run's operations. `usedBytes` is the size of the rest of the run's result. */
-  drain(openStreams: ReadonlyMap<string, StreamEntry>, operations: Operations, usedBytes: number): void {
+  /** Moves what fits from the queues into a run's operations. `used` is the size of the rest of the run's result. */
+  drain(openStreams: ReadonlyMap<string, StreamEntry>, operations: Operations, used: Size): void {
+    const free = { bytes: fullResult.bytes - used.bytes, items: fullResult.items - used.items }
     const high = Math.min(backlogHigh, sessionBacklogHigh / openStreams.size)
     // Short queues go first, so that one long message delays no other stream.
     for (const [id, socket] of [...this.#all].sort(([, a], [, b]) => a.cost - b.cost)) {
@@ -97,7 +104,7 @@ export class Sockets {
         continue
       }
       this.#held.delete(socket)
-      moveParts(id, socket, operations, high, resultBytes - usedBytes)
+      moveParts(id, socket, operations, high, free)
       if (socket.nextPart || !socket.closing) continue
       operations.close(id, socket.closing)
       socket.markClosed()
@@ -110,14 +117,14 @@ export class Sockets {
   }
 }
 
-/** Moves parts of about `shareBytes`, as long as the encoded payloads of the run stay within `maxEncodedBytes`. */
-function moveParts(id: string, socket: Socket, operations: Operations, shareBytes: number, maxEncodedBytes: number) {
+/** Moves parts of about `shareBytes`, as long as the run's operations fit into `free`. */
+function moveParts(id: string, socket: Socket, operations: Operations, shareBytes: number, free: Size): void {
   for (let moved = 0; socket.nextPart && moved < shareBytes; socket.shift()) {
     const { payload, part } = socket.nextPart
     const encodedBytes = operations.has(payload) ? 0 : Buffer.byteLength(encodePayload(payload))
     const fits =
-      operations.sends < maxSends &&
-      operations.encodedBytes + encodedBytes <= maxEncodedBytes &&
+      operations.sends < free.items &&
+      operations.encodedBytes + encodedBytes <= free.bytes &&
       operations.expandedBytes + payload.bytes <= maxExpandedBytes / 2
     if (!fits) return
     operations.send(id, payload, part)
