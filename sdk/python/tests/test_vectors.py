@@ -166,13 +166,47 @@ async def expired(tx):
     tx.send("lobby:main", "ended")
 
 
+chat = baton.SessionType("chat")
+talk = chat.stream("talk")
+
+
+@talk.open
+async def greet(tx, s, argument):
+    s.data = argument
+
+
+@talk.message
+async def hear(tx, s, message):
+    s.later() if message == "wait" else s.send(message)
+
+
+@talk.close
+async def part(tx, s, end):
+    tx.push("closed", [s.sent, s.data, end.reason])
+
+
+@chat.call
+async def dismiss(tx, text):
+    first, second = tx.streams
+    for s in tx.streams:
+        s.send(text)
+    first.close(4000, "bye")
+    second.fail(baton.AppError("dismissed", "bye"))
+
+
+@chat.task(attempts=3, timeout=60, backoff=0.1)
+async def write(t):
+    for n in range(t.resume + 1, 256):
+        await t.stream(t.key).send(bytes([n]), n)
+
+
 @pytest.mark.parametrize("messages", [v["messages"] for v in VECTORS], ids=[v["name"] for v in VECTORS])
 async def test_vector(messages):
     greets = messages[0]["message"]["type"] == "hello"
     async with (
         listen() as node,
         baton.serve(
-            counter, table, nodes=node.url, token="secret", name="vectors", version="1.0.0", grace=60 * greets
+            counter, table, chat, nodes=node.url, token="secret", name="vectors", version="1.0.0", grace=60 * greets
         ) as app,
     ):
         peer = await node.accept()

@@ -101,3 +101,31 @@ export const table = defineSession({
   onExpiry: tx => tx.send('lobby:main').ended(),
   onFailure: (tx, failure) => tx.push('failure', failure),
 })
+
+export const chat = defineSession({
+  streams: {
+    talk: {
+      open(tx, s, argument) {
+        s.data = argument
+      },
+      message: (tx, s, message) => (message === 'wait' ? s.later() : s.send(message)),
+      close: (tx, s, end) => tx.push('closed', [s.sent, s.data, end.reason]),
+    },
+  },
+  calls: {
+    dismiss(tx, text) {
+      const [first, second] = tx.streams
+      for (const s of tx.streams) s.send(text)
+      first.close(4000, 'bye')
+      second.fail(new AppError('dismissed', 'bye'))
+    },
+  },
+  tasks: {
+    write: task(
+      async t => {
+        for (let n = t.resume + 1; ; n++) await t.stream(t.key).send(Uint8Array.of(n), n)
+      },
+      { attempts: 3, timeoutMs: 60_000, backoffMs: 100 },
+    ),
+  },
+})

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { counter, table } from './counter.js'
+import { chat, counter, table } from './counter.js'
 import { listen, startApp } from './peer.js'
 
 const vectors = JSON.parse(readFileSync(new URL('../../../docs/app-protocol.json', import.meta.url), 'utf8'))
@@ -10,7 +10,7 @@ for (const { name, messages } of vectors) {
   test(`vector: ${name}`, async t => {
     const node = await listen(t)
     const greets = messages[0].message.type === 'hello'
-    const { started } = startApp(t, { counter, table }, node.url, {
+    const { started } = startApp(t, { counter, table, chat }, node.url, {
       name: 'vectors',
       version: '1.0.0',
       ...(greets && { graceMs: 60_000 }),
