@@ -1,8 +1,9 @@
 CHECK += test-sdk
-SOAK += test-sdk-slow test-page-histories test-ai-differential test-yjs-scripts
+SOAK += test-sdk-slow test-sdk-streams test-page-histories test-ai-differential test-yjs-scripts
 test-yjs-scripts.needs = node npm
 test-ai-differential.needs = node npm
 test-page-histories.needs = node npm
+test-sdk-streams.needs = node npm
 test-sdk-slow.needs = node npm
 
 .PHONY: test-sdk
@@ -14,6 +15,10 @@ test-sdk: build ## the TypeScript SDK and its examples, also from its package ag
 .PHONY: test-sdk-slow
 test-sdk-slow: ## make test-sdk, with the scenarios of the test kits on real nodes, and long random histories
 	BATON_SLOW=1 $(MAKE) test-sdk
+
+.PHONY: test-sdk-streams
+test-sdk-streams: build sdk ## streams between pages and TypeScript handlers on real nodes, through moves, deploys, kills and a handoff between cells
+	cd sdk/typescript && node --test-reporter=spec test/e2e-streams.js
 
 .PHONY: test-page-histories
 test-page-histories: build sdk ## many random histories of a page on real nodes, with new seeds and restarts; then each must fail without one of the client's fixes

@@ -1,0 +1,382 @@
+// Streams between pages and the handlers of streams-app.js, on real nodes. BATON_BIN replaces bin/baton.
+import assert from 'node:assert/strict'
+import { execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import { backEnd } from 'baton-sdk/backend'
+import { connect } from 'baton-sdk/client'
+import { WebSocket } from 'ws'
+
+globalThis.WebSocket = WebSocket
+
+const pathOf = name => fileURLToPath(new URL(name, import.meta.url))
+const bin = process.env.BATON_BIN ?? pathOf('../../../bin/baton')
+/** Bounds a hang. The longest wait is for a client's minute of absence. */
+const timeoutMs = 120_000
+
+async function until(what, condition) {
+  for (const deadline = Date.now() + timeoutMs; ; await sleep(100)) {
+    const result = await condition()
+    if (result) return result
+    assert.ok(Date.now() < deadline, `timed out: ${what}`)
+  }
+}
+
+/** The nodes and the app of `baton dev`. */
+class Cluster {
+  #pages = []
+
+  static async start(t, ...flags) {
+    const cluster = new Cluster()
+    const command = ['dev', '--json', '--port', '0', ...flags, '--', process.execPath, 'streams-app.js']
+    const child = spawn(bin, command, { cwd: pathOf('.'), stdio: ['ignore', 'pipe', 'ignore'] })
+    const exited = once(child, 'close')
+    t.after(async () => {
+      await Promise.allSettled(cluster.#pages.map(page => page.detach()))
+      child.kill()
+      await exited
+    })
+    const [line] = await Promise.race([
+      once(createInterface(child.stdout), 'line'),
+      exited.then(() => assert.fail('baton dev has exited')),
+    ])
+    cluster.dev = JSON.parse(line)
+    await cluster.awaitApps()
+    return cluster
+  }
+
+  page(id, user = 'ada') {
+    const page = connect({ nodes: this.dev.urls, credentials: user, timeoutMs }).session(id)
+    this.#pages.push(page)
+    return page
+  }
+
+  state(id) {
+    return backEnd({ nodes: this.dev.urls, token: 'dev', timeoutMs }).session(id).query('state')
+  }
+
+  /** Returns what the close hooks of a session have recorded, once there are so many. */
+  async ends(id, count = 1) {
+    await until(`${count} streams of ${id} close`, async () => (await this.state(id)).ends.length >= count)
+    return (await this.state(id)).ends
+  }
+
+  async baton(...args) {
+    const flags = ['--addr', this.dev.nodes.map(node => node.mgmt_addr).join(), '--pki', this.dev.pki]
+    return (await promisify(execFile)(bin, [...args, ...flags])).stdout
+  }
+
+  async press(button) {
+    const response = await fetch(this.dev.page + button, { method: 'POST' })
+    assert.ok(response.ok, await response.text())
+  }
+
+  async ownerOf(id) {
+    return /"owner": *"(\w+)"/.exec(await this.baton('session', 'show', id, '--json'))[1]
+  }
+
+  /** Opens sessions until one is in the cell, and returns its id. */
+  async openIn(cell) {
+    for (let i = 0; ; i++) {
+      const id = `talk:${i}`
+      await this.page(id).attach()
+      const owner = await this.ownerOf(id)
+      if (this.dev.nodes.some(node => node.name === owner && node.cell === cell)) return id
+    }
+  }
+
+  awaitApps() {
+    return until('each node has the app', async () => {
+      const { nodes } = await (await fetch(`${this.dev.page}/cluster`)).json()
+      return nodes.length === this.dev.nodes.length && nodes.every(node => node.apps > 0)
+    })
+  }
+}
+
+const faults = {
+  async move(cluster, id) {
+    await cluster.baton('migrate', id, '--to', (await cluster.ownerOf(id)) === 'n1' ? 'n2' : 'n1')
+  },
+  async drain(cluster, id) {
+    const owner = await cluster.ownerOf(id)
+    await cluster.baton('drain', owner)
+    await cluster.baton('undrain', owner)
+  },
+  deploy: cluster => cluster.press('/app/deploy'),
+  'kill of the app': cluster => cluster.press('/app/kill'),
+  async 'kill of the owner'(cluster, id) {
+    const owner = await cluster.ownerOf(id)
+    await cluster.press(`/nodes/${owner}/kill?stay`)
+    await cluster.state(id)
+    await cluster.press(`/nodes/${owner}/restart`)
+    await cluster.awaitApps()
+  },
+}
+
+async function readAll(stream) {
+  const messages = []
+  for await (const message of stream) messages.push(message)
+  return messages
+}
+
+/** A page that sends numbers on one stream, and reads a task's numbers on another. It checks each message. */
+class Conversation {
+  answers = 0
+  tokens = 0
+  #sent = 0
+  #isEnding = false
+
+  constructor(cluster, id) {
+    Object.assign(this, { cluster, id, page: cluster.page(id) })
+    this.meter = this.page.stream('meter')
+    this.running = Promise.all([this.#send(), this.#readAnswers(), this.#readTokens()])
+  }
+
+  async awaitProgress(what) {
+    const { answers, tokens } = this
+    const progress = until(what, () => this.answers > answers + 30 && this.tokens > tokens + 30)
+    await Promise.race([progress, this.running.then(() => assert.fail(`${what}: the streams have ended`))])
+  }
+
+  async end() {
+    this.#isEnding = true
+    await this.page.call('finish')
+    await this.running
+    const ends = await this.cluster.ends(this.id, 2)
+    const { counted, outcomes } = await this.cluster.state(this.id)
+    assert.deepEqual([this.answers, counted, outcomes], [this.#sent, this.#sent, ['ok']])
+    assert.equal(this.tokens % 10, 9, 'the text has arrived whole')
+    const billed = Object.fromEntries(ends.map(({ id, reason, sent }) => [id === this.meter.id, [reason, sent]]))
+    assert.deepEqual([ends.length, billed], [2, { true: ['done', this.#sent], false: ['done', this.tokens] }])
+  }
+
+  async #send() {
+    for (; !this.#isEnding; await sleep(10)) await this.meter.send(++this.#sent)
+    this.meter.end()
+  }
+
+  async #readAnswers() {
+    for await (const answer of this.meter) {
+      const n = ++this.answers
+      assert.deepEqual(answer, { message: n, inState: n, inData: n })
+    }
+  }
+
+  async #readTokens() {
+    for await (const { n } of this.page.stream('tokens')) assert.equal(n, ++this.tokens)
+  }
+}
+
+/** Opens a WebSocket to the library of a board, and resolves when that library has answered. */
+async function openSocket(page) {
+  const socket = page.webSocket('sync')
+  const closed = once(socket, 'close').then(([event]) => event)
+  await once(socket, 'open')
+  socket.send('0')
+  await once(socket, 'message')
+  return { closed }
+}
+
+/** The scenarios that need no fault of the cluster. Each gets the id of its own session. */
+const scenarios = {
+  async 'messages come back in their own format'(cluster, id) {
+    const messages = ['', 'ü😀', '{}', {}, null, [-0], new Uint8Array(), new Uint8Array(600_000).fill(7)]
+    const stream = cluster.page(id).stream('echo')
+    for (const message of messages) await stream.send(message)
+    stream.end()
+    assert.deepEqual(await readAll(stream), messages)
+  },
+
+  async 'a refused stream has no close hook, and a failed message changes nothing'(cluster, id) {
+    const page = cluster.page(id)
+    await assert.rejects(readAll(page.stream('meter', true)), { appCode: 'refused' })
+    const stream = page.stream('meter')
+    const answers = []
+    await Promise.allSettled(['one', 'fail', 'never'].map(word => stream.send(word)))
+    await assert.rejects(
+      async () => {
+        for await (const { message } of stream) answers.push(message)
+      },
+      { appCode: 'bad_word' },
+    )
+    assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'failed', sent: 1, code: 'bad_word' }])
+    assert.deepEqual([answers, (await cluster.state(id)).counted], [['one'], 1])
+  },
+
+  async 'a message whose hook times out closes the stream'(cluster, id) {
+    const stream = cluster.page(id).stream('meter')
+    await Promise.all(['one', 'hang', 'never'].map(word => stream.send(word)))
+    await assert.rejects(readAll(stream), { code: 'handler_timeout' })
+    assert.deepEqual([(await cluster.ends(id))[0].sent, (await cluster.state(id)).counted], [1, 1])
+  },
+
+  async 'a message that is taken later counts once'(cluster, id) {
+    const page = cluster.page(id)
+    await page.call('setBusy', true)
+    const stream = page.stream('meter')
+    for (const n of [1, 2]) await stream.send(n)
+    stream.end()
+    await stream.opened
+    for (let i = 0; i < 10; i++) assert.equal(await page.call('sent', stream.id), 0)
+    await page.call('setBusy', false)
+    assert.deepEqual(
+      await readAll(stream),
+      [1, 2].map(n => ({ message: n, inState: n, inData: n })),
+    )
+  },
+
+  async 'a stream that its client cancels is billed once, and ends its task'(cluster, id) {
+    const stream = cluster.page(id).stream('tokens')
+    for await (const { n } of stream) if (n === 20) break
+    await until('the task ends', async () => (await cluster.state(id)).outcomes.length > 0)
+    const [end, ...more] = await cluster.ends(id)
+    assert.deepEqual([end.reason, more, (await cluster.state(id)).outcomes], ['cancelled', [], ['stream_ended']])
+    assert.ok(end.sent >= 20)
+  },
+
+  async 'a client that detaches cancels its stream'(cluster, id) {
+    const page = cluster.page(id)
+    const stream = page.stream('meter')
+    await stream.send('one')
+    await stream[Symbol.asyncIterator]().next()
+    await page.detach()
+    assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'cancelled', sent: 1 }])
+  },
+
+  async 'the stream of a page that is killed is lost'(cluster, id) {
+    const script = `
+      import { connect } from 'baton-sdk/client'
+      globalThis.WebSocket = (await import('ws')).WebSocket
+      const stream = connect({ nodes: ${JSON.stringify(cluster.dev.urls)}, credentials: 'ada' }).session('${id}').stream('meter')
+      await stream.send('one')
+      for await (const _ of stream) process.kill(process.pid, 'SIGKILL')`
+    await once(spawn(process.execPath, ['--input-type=module', '-e', script], { cwd: pathOf('.') }), 'close')
+    assert.deepEqual(
+      (await cluster.ends(id)).map(({ reason, sent }) => [reason, sent]),
+      [['lost', 1]],
+    )
+  },
+
+  async 'a user who is expelled gets nothing more'(cluster, id) {
+    const stream = cluster.page(id, 'eve').stream('echo')
+    await stream.opened
+    const page = cluster.page(id)
+    await page.call('ban', 'eve')
+    await page.call('broadcast', 1)
+    await assert.rejects(stream[Symbol.asyncIterator]().next(), { name: 'BatonError' })
+    assert.deepEqual(
+      (await cluster.ends(id)).map(end => end.id),
+      [stream.id],
+    )
+  },
+
+  async 'a close hook that fails goes to onFailure'(cluster, id) {
+    const stream = cluster.page(id).stream('broken')
+    stream.end()
+    await readAll(stream)
+    assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'done', sent: 0, code: 'unbillable' }])
+  },
+
+  async 'a paused reader bounds its task, and harms no other stream'(cluster, id) {
+    const page = cluster.page(id, 'paused')
+    const paused = page.stream('tokens', 50_000)
+    await paused.opened
+    await until('the backlog is full', async () => (await page.call('sent', paused.id)) >= 40)
+    for await (const { n } of page.stream('tokens')) if (n === 100) break
+    const sent = await page.call('sent', paused.id)
+    assert.ok(sent * 50_000 < 5 << 20, `${sent} messages wait`)
+    let next = 1
+    for await (const { n } of paused) {
+      assert.equal(n, next++)
+      if (n > sent + 10) break
+    }
+  },
+
+  async 'both sides send flat out'(cluster, id) {
+    const stream = cluster.page(id, 'eager').stream('echo')
+    const messages = Array.from({ length: 400 }, (_, i) => String(i).padEnd(10_000))
+    const answers = readAll(stream)
+    for (const message of messages) await stream.send(message)
+    stream.end()
+    assert.deepEqual(await answers, messages)
+  },
+
+  async 'a broadcast of 210 KB reaches 20 tabs'(cluster, id) {
+    const streams = Array.from({ length: 20 }, (_, i) => cluster.page(id, `user${i}`).stream('echo'))
+    await Promise.all(streams.map(stream => stream.opened))
+    await cluster.page(id).call('broadcast', 210_000)
+    for (const stream of streams) stream.end()
+    for (const stream of streams) assert.deepEqual(await readAll(stream), ['x'.repeat(210_000)])
+  },
+
+  async 'a library sends 10 MB from a timer, and a paused tab delays no other'(cluster, talkID) {
+    const id = talkID.replace('talk', 'board')
+    const [paused, reader] = ['paused', 'reader'].map(user => cluster.page(id, `board-${user}`).stream('sync'))
+    await Promise.all([paused.opened, reader.opened])
+    // The second text finds the paused tab with a whole unread message, so its backlog fills.
+    for (const length of ['2000000', '10000000']) await reader.send(length)
+    for (const stream of [reader, paused]) {
+      const texts = []
+      for await (const text of stream) {
+        if (text !== 'before') texts.push(text)
+        if (texts.length === 4) break
+      }
+      assert.deepEqual(
+        texts.map(text => text.length),
+        [2e6, 5, 1e7, 5],
+      )
+      for (let i = 0; i < 1e6; i += 997) assert.equal(Number(texts[2].slice(10 * i, 10 * i + 10)), i)
+    }
+  },
+}
+
+describe('streams', { timeout: 10 * timeoutMs }, () => {
+  test('without faults', { concurrency: true }, async t => {
+    const cluster = await Cluster.start(t)
+    await Promise.all(Object.entries(scenarios).map(([name, run], i) => t.test(name, () => run(cluster, `talk:${i}`))))
+  })
+
+  test('through faults', async t => {
+    const cluster = await Cluster.start(t)
+
+    await t.test('each message counts once, and a task goes on from its checkpoint', async () => {
+      const conversation = new Conversation(cluster, 'talk:faults')
+      await conversation.awaitProgress('the start')
+      for (const [name, fault] of Object.entries(faults)) {
+        await fault(cluster, conversation.id)
+        await conversation.awaitProgress(`after the ${name}`)
+      }
+      await conversation.end()
+    })
+
+    const page = cluster.page('board:faults')
+    const losses = {
+      ...faults,
+      'handler that fails': () => assert.rejects(page.call('spoil'), { appCode: 'spoiled' }),
+      'result that the node refuses': () => assert.rejects(page.call('overreach'), { code: 'task_running' }),
+    }
+    for (const [i, [name, fault]] of Object.entries(losses).entries()) {
+      await t.test(`an idle stream in memory closes with 1012 after a ${name}`, async () => {
+        const { closed } = await openSocket(page)
+        await fault(cluster, 'board:faults')
+        assert.equal((await closed).code, 1012)
+        const ends = await cluster.ends('board:faults', i + 1)
+        assert.deepEqual([ends.length, ends[i].reason, ends[i].status], [i + 1, 'lost', 1012])
+      })
+    }
+  })
+
+  test('through a handoff between cells', async t => {
+    const cluster = await Cluster.start(t, '--cells', '2')
+    const conversation = new Conversation(cluster, await cluster.openIn('c1'))
+    await conversation.awaitProgress('the start')
+    await cluster.baton('cells', 'remove', 'c1')
+    assert.match(await cluster.ownerOf(conversation.id), /^n[123]$/)
+    await conversation.awaitProgress('after the handoff')
+    await conversation.end()
+  })
+})

@@ -1,0 +1,116 @@
+// The app of e2e-streams.js.
+import { setTimeout as sleep } from 'node:timers/promises'
+import { AppError, defineSession, serve, task } from 'baton-sdk'
+
+const logins = { authorizeOpen: () => true, authorize: ({ user, state }) => user !== state.banned && 'call' }
+
+function recordEnd(tx, s, { reason, error, status }) {
+  tx.state.ends.push({ id: s.id, reason, sent: s.sent, code: error?.code, status })
+}
+
+const talk = defineSession({
+  ...logins,
+  state: { counted: 0, ends: [], outcomes: [], isFinished: false, isBusy: false, banned: '' },
+  streams: {
+    // Counts each message in the state and in the stream's data, and answers with both counts.
+    meter: {
+      open(tx, s, isRefused) {
+        if (isRefused) throw new AppError('refused')
+        s.data = { counted: 0 }
+      },
+      async message(tx, s, message) {
+        s.send({ message, inState: ++tx.state.counted, inData: ++s.data.counted })
+        if (message === 'fail') throw new AppError('bad_word')
+        if (message === 'hang') await sleep(3_600_000, undefined, { signal: tx.signal })
+        if (tx.state.isBusy) s.later()
+      },
+      close: recordEnd,
+    },
+    tokens: { open: (tx, s, padding = 0) => tx.startTask('write', padding, { key: s.id }), close: recordEnd },
+    echo: { message: (tx, s, message) => s.send(message), close: recordEnd },
+    broken: { close: () => Promise.reject(new AppError('unbillable', '', { permanent: true })) },
+  },
+  tasks: {
+    // Sends numbers until the call finish. With padding it sends as fast as it can.
+    write: task(
+      async (t, padding) => {
+        for (let n = (t.resume ?? 0) + 1; n % 10 !== 0 || !(await t.state()).isFinished; n++) {
+          await t.stream(t.key).send({ n, padding: 'x'.repeat(padding) }, n)
+          if (padding === 0) await sleep(10)
+        }
+      },
+      {
+        attempts: 20,
+        backoffMs: 100,
+        done(tx, { key, error }) {
+          tx.state.outcomes.push(error?.code ?? 'ok')
+          if (error) tx.stream(key)?.fail(error)
+          else tx.stream(key)?.close()
+        },
+      },
+    ),
+  },
+  calls: {
+    finish: tx => void (tx.state.isFinished = true),
+    setBusy: (tx, isBusy) => void (tx.state.isBusy = isBusy),
+    broadcast(tx, length) {
+      for (const s of tx.streams) s.send('x'.repeat(length))
+      tx.push('sent')
+    },
+    ban(tx, user) {
+      tx.state.banned = user
+      tx.expel(user)
+    },
+    sent: (tx, id) => tx.stream(id).sent,
+  },
+  queries: { state: view => view.state, progress: (view, key) => view.task('write', { key }) },
+  onFailure: (tx, { kind, stream, end, error }) => kind === 'stream' && recordEnd(tx, stream, { ...end, error }),
+})
+
+/** Stands for a library that holds sockets, and answers from timers. */
+class Library {
+  sockets = new Set()
+
+  /** Sends a long text to all, between two short ones. */
+  handle(length) {
+    const text = Array.from({ length: length / 10 }, (_, i) => String(i).padStart(10)).join('')
+    for (const socket of this.sockets) {
+      socket.send('before')
+      setTimeout(() => [text, 'after'].forEach(message => socket.send(message)))
+    }
+  }
+}
+
+const board = defineSession({
+  ...logins,
+  state: { ends: [] },
+  memory: () => new Library(),
+  freeMemory: library => library.sockets.forEach(socket => socket.close()),
+  streams: {
+    sync: {
+      inMemory: true,
+      open: (tx, s) => tx.memory.sockets.add(s.socket),
+      message: (tx, s, length) => tx.memory.handle(Number(length)),
+      close(tx, s, end) {
+        tx.memory.sockets.delete(s.socket)
+        recordEnd(tx, s, end)
+      },
+    },
+  },
+  calls: {
+    spoil(tx) {
+      tx.memory.handle(0)
+      throw new AppError('spoiled')
+    },
+    // The node refuses this result, because the task runs already.
+    overreach(tx) {
+      tx.memory.handle(0)
+      tx.startTask('idle')
+      tx.startTask('idle')
+    },
+  },
+  tasks: { idle() {} },
+  queries: { state: view => view.state },
+})
+
+await serve({ talk, board }, { graceMs: 1000 })
