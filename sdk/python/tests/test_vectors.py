@@ -180,6 +180,11 @@ async def hear(tx, s, message):
     s.later() if message == "wait" else s.send(message)
 
 
+@talk.end
+async def finish(tx, s):
+    s.close()
+
+
 @talk.close
 async def part(tx, s, end):
     tx.push("closed", [s.sent, s.data, end.reason])

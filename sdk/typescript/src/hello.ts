@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { SessionType } from './define.js'
 import { checkName } from './protocol.js'
+import type { StreamDefinition } from './streams/definition.js'
 
 /** Returns the JSON text of an app's first message. It throws a TypeError for an invalid type or name. */
 export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: string, version: string): string {
@@ -25,7 +26,7 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
           timeout_ms: options?.timeoutMs,
           backoff_ms: options?.backoffMs,
         })),
-        ...(type.streams.size > 0 && { streams: describe(type.streams, ({ end, inMemory }) => (end || inMemory ? { on_end: true } : {})) }),
+        ...(type.streams.size > 0 && { streams: describe(type.streams, describeStream) }),
         ...(type.stateVersion > 0 && { state_version: type.stateVersion }),
         ...(type.signals.size > 0 && { signals: describeSignals(type) }),
         ...((type.memory || type.tick || type.signalHandlers.size > 0) && { room: true }),
@@ -39,6 +40,11 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
       }
     }),
   })
+}
+
+// The node's default for `end` would close a stream ahead of the messages in its socket's queue.
+function describeStream({ end, inMemory }: StreamDefinition): object {
+  return end || inMemory ? { on_end: true } : {}
 }
 
 /** Reports whether the memory may hold what cannot be built again from the state. */

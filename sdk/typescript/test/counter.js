@@ -109,6 +109,7 @@ export const chat = defineSession({
         s.data = argument
       },
       message: (tx, s, message) => (message === 'wait' ? s.later() : s.send(message)),
+      end: (tx, s) => s.close(),
       close: (tx, s, end) => tx.push('closed', [s.sent, s.data, end.reason]),
     },
   },

@@ -167,7 +167,9 @@ class Conversation {
   }
 
   async #readTokens() {
-    for await (const { n } of this.page.stream('tokens')) assert.equal(n, ++this.tokens)
+    const stream = this.page.stream('tokens')
+    stream.end()
+    for await (const { n } of stream) assert.equal(n, ++this.tokens)
   }
 }
 
