@@ -1,7 +1,8 @@
 CHECK += test-python-quick
-SOAK += test-python test-langgraph-long
+SOAK += test-python test-python-streams test-langgraph-long
 test-langgraph-long.needs = python3
 test-python.needs = python3
+test-python-streams.needs = python3 node npm
 
 .PHONY: test-python
 test-python: build ## the Python package, installed with pip: client, handlers, LangGraph and examples/fastapi against three nodes; installs what it needs
@@ -14,6 +15,11 @@ test-python-quick: build ## the quick tests of the Python package, which start n
 	@if python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; \
 	then sdk/python/tests/quick.sh; \
 	else echo 'SKIPPED: the tests of the Python package, which need Python 3.11 or later with venv'; fi
+
+.PHONY: test-python-streams
+test-python-streams: build sdk ## make test-sdk-streams, with handlers in Python
+	sdk/python/tests/setup.sh tools
+	cd sdk/typescript && BATON_PYTHON="$(CURDIR)/bin/python-env/bin/python" PYTHONPATH="$(CURDIR)/sdk/python/src" node --test-reporter=spec test/e2e-streams.js
 
 LANGGRAPH_PYTHON = BATON_BIN="$(CURDIR)/bin/baton" PYTHONPATH=sdk/python/src bin/python-env/bin/python
 

@@ -1,4 +1,5 @@
 // Streams between pages and the handlers of streams-app.js, on real nodes. BATON_BIN replaces bin/baton.
+// If BATON_PYTHON names an interpreter, the handlers are those of sdk/python/tests/streams_app.py, which has no memory.
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,6 +16,8 @@ globalThis.WebSocket = WebSocket
 
 const pathOf = name => fileURLToPath(new URL(name, import.meta.url))
 const bin = process.env.BATON_BIN ?? pathOf('../../../bin/baton')
+const python = process.env.BATON_PYTHON
+const app = python ? [python, pathOf('../../python/tests/streams_app.py')] : [process.execPath, 'streams-app.js']
 /** Bounds a hang. The longest wait is for a client's minute of absence. */
 const timeoutMs = 120_000
 
@@ -32,7 +35,7 @@ class Cluster {
 
   static async start(t, ...flags) {
     const cluster = new Cluster()
-    const command = ['dev', '--json', '--port', '0', ...flags, '--', process.execPath, 'streams-app.js']
+    const command = ['dev', '--json', '--port', '0', ...flags, '--', ...app]
     const child = spawn(bin, command, { cwd: pathOf('.'), stdio: ['ignore', 'pipe', 'ignore'] })
     const exited = once(child, 'close')
     t.after(async () => {
@@ -186,7 +189,8 @@ async function openSocket(page) {
 /** The scenarios that need no fault of the cluster. Each gets the id of its own session. */
 const scenarios = {
   async 'messages come back in their own format'(cluster, id) {
-    const messages = ['', 'ü😀', '{}', {}, null, [-0], new Uint8Array(), new Uint8Array(600_000).fill(7)]
+    const zero = python ? 0 : -0 // Python reads a page's -0 as an integer, which has no sign
+    const messages = ['', 'ü😀', '{}', {}, null, [zero], new Uint8Array(), new Uint8Array(600_000).fill(7)]
     const stream = cluster.page(id).stream('echo')
     for (const message of messages) await stream.send(message)
     stream.end()
@@ -314,7 +318,9 @@ const scenarios = {
     for (const stream of streams) stream.end()
     for (const stream of streams) assert.deepEqual(await readAll(stream), ['x'.repeat(210_000)])
   },
+}
 
+const scenariosWithMemory = {
   async 'a library sends 10 MB from a timer, and a paused tab delays no other'(cluster, talkID) {
     const id = talkID.replace('talk', 'board')
     const [paused, reader] = ['paused', 'reader'].map(user => cluster.page(id, `board-${user}`).stream('sync'))
@@ -339,7 +345,8 @@ const scenarios = {
 describe('streams', { timeout: 10 * timeoutMs }, () => {
   test('without faults', { concurrency: true }, async t => {
     const cluster = await Cluster.start(t)
-    await Promise.all(Object.entries(scenarios).map(([name, run], i) => t.test(name, () => run(cluster, `talk:${i}`))))
+    const chosen = python ? scenarios : { ...scenarios, ...scenariosWithMemory }
+    await Promise.all(Object.entries(chosen).map(([name, run], i) => t.test(name, () => run(cluster, `talk:${i}`))))
   })
 
   test('through faults', async t => {
@@ -355,6 +362,7 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
       await conversation.end()
     })
 
+    if (python) return
     const page = cluster.page('board:faults')
     const losses = {
       ...faults,
