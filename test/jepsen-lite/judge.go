@@ -36,6 +36,7 @@ func (t *torture) checkAll(ctx context.Context, r *report) {
 	by := history.BySession(t.rec.Ops())
 	var accounts sync.WaitGroup
 	accounts.Go(func() { r.Bank = t.finalBank(ctx) })
+	accounts.Go(func() { r.Streams = t.finalTalks(ctx) })
 	if t.http != nil {
 		accounts.Go(func() { r.HTTP = new(t.http.judge(ctx, by)) })
 	}

@@ -266,6 +266,7 @@ func printCounts(w io.Writer, r report) {
 	fmt.Fprintf(w, "%d short lives; %d thefts tried\n", r.Tally.Lives, sum(r.Tally.Thefts))
 	fmt.Fprintf(w, "%d messages between sessions, %d of them returned; %d results of tasks, %d tasks cancelled; %d alarms retried\n",
 		r.Bank.Sent, r.Bank.Returned, r.Bank.Results, r.Bank.Cancelled, r.Bank.Retried)
+	fmt.Fprintf(w, "streams: %d messages taken, %d received; closed as %v\n", r.Streams.Taken, r.Streams.Received, r.Streams.Closed)
 	fmt.Fprintf(w, "latency p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",
 		float64(r.LatencyUS.P50)/1e3, float64(r.LatencyUS.P99)/1e3, float64(r.LatencyUS.Max)/1e3)
 	fmt.Fprintf(w, "%d alarms, late by p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",

@@ -20,6 +20,7 @@ import (
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
+	"github.com/baton-cluster/baton/test/talk"
 )
 
 // options of a run.
@@ -66,6 +67,7 @@ type report struct {
 	Proofs             int               `json:"proofs"`         // that a process had ended, and its node was fenced for it
 	Tally              tally             `json:"tally"`
 	Bank               bank.Counts       `json:"bank"`
+	Streams            talk.Counts       `json:"streams"`
 	Size               growth            `json:"size"`
 	LatencyUS          admin.Quantiles   `json:"latency_us"`
 	Alarms             int               `json:"alarms"`
@@ -99,6 +101,7 @@ type torture struct {
 	keys    *keyLoad
 	http    *httpLoad // nil if no apps can run
 	bank    *bank.Bank
+	talks   *talkLoad
 	abort   func() // ends the load of a run with cells at its first violation
 
 	// interrupted is set when a signal has ended the run. Checks fail from then on, which means nothing.
@@ -193,6 +196,10 @@ func run(ctx context.Context, o options) (report, error) {
 	if err := t.openBank(boot); err != nil {
 		return report{}, err
 	}
+	if err := t.openTalks(boot); err != nil {
+		return report{}, err
+	}
+	defer t.talks.close()
 	if sdk, err := findSDK(o.sdk); err != nil {
 		t.skipped = append(t.skipped, fmt.Sprintf("HTTP callers, TypeScript apps and their faults: %v", err))
 		t.kinds = slices.DeleteFunc(slices.Clone(t.kinds), nemesis.Kind.HitsApps)
@@ -343,7 +350,7 @@ func (t *torture) dialAll(ctx context.Context) error {
 }
 
 // torment runs load and faults for the run's duration, or through the script of cells. It returns when every
-// operation has ended and every fault is undone.
+// operation has ended and every fault is undone. Streams may still run.
 func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 	span, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -358,6 +365,7 @@ func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 		defer collector.Done()
 		t.cluster.collect(collecting, collectEvery*time.Duration(t.cells))
 	}()
+	t.startTalks(ctx, span)
 	wg.Go(func() { t.keys.run(span) })
 	var apps nemesis.Apps
 	if t.http != nil {

@@ -109,6 +109,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		ledgers, secrets := s.load()
 		accounts, accountIDs := s.openBank(s.c, 12, 2*time.Second)
 		s.loadWhispers()
+		talks := s.loadTalks(4)
 		added := slices.Concat(s.planCell("b"), s.planCell("c"))
 		probes.start(s)
 		trouble := &handoffNemesis{
@@ -128,7 +129,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		defer stop()
 		var movers sync.WaitGroup
 		if faulty {
-			s.move(ctx, append(accountIDs, probes.watched...), rand.New(rand.NewPCG(seed, 4)), &movers)
+			s.move(ctx, slices.Concat(accountIDs, probes.watched, talks.Sessions), rand.New(rand.NewPCG(seed, 4)), &movers)
 		}
 		trouble.delayBetweenCells(10 * time.Millisecond)
 		s.startAll(added)
@@ -156,7 +157,9 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		s.machines = s.machinesOf("")
 		s.settle(nil, s.admin, ledgers, secrets)
 		counts := s.settleBank(accounts)
+		streams := s.settleTalks(talks, s.admin)
 		r := s.result(ledgers)
+		r.Messages, r.Closed = streams.Taken+streams.Received, streams.Closed
 		t.Logf("%v; bank %+v; %v", r, counts, probes)
 		if faulty {
 			trouble.checkCoverage()

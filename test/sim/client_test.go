@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/bank"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/talk"
 )
 
 const (
@@ -91,6 +92,7 @@ func (w *world) application() *server.Mux {
 	m.Handle("whisper", handleWhisper)
 	handleDoor(m)
 	bank.Register(m, w.ring)
+	talk.Register(m)
 	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
 		count, _ := v.Get(counterKey)
 		return count, nil

@@ -41,6 +41,9 @@ type result struct {
 	Moves  int
 	Faults map[string]int // moves are not among them
 	Failed map[string]int // calls, by why
+
+	Messages uint64         // of streams, in both directions
+	Closed   map[string]int // streams, by why
 }
 
 // resultMark begins the line in which a seed's process prints its result.
@@ -70,10 +73,11 @@ func (w *world) result(ledgers map[string]*ledger) result {
 func (r *result) add(o result) {
 	r.Hours, r.Ops, r.Moves = r.Hours+o.Hours, r.Ops+o.Ops, r.Moves+o.Moves
 	r.KeyOps += o.KeyOps
+	r.Messages += o.Messages
 	for _, sum := range []struct {
 		to *map[string]int
 		of map[string]int
-	}{{&r.Faults, o.Faults}, {&r.Failed, o.Failed}} {
+	}{{&r.Faults, o.Faults}, {&r.Failed, o.Failed}, {&r.Closed, o.Closed}} {
 		if *sum.to == nil {
 			*sum.to = map[string]int{}
 		}
@@ -88,8 +92,18 @@ func (r result) String() string {
 	for k := range maps.Keys(r.Faults) {
 		n += r.Faults[k]
 	}
-	return fmt.Sprintf("%.2f virtual hours, %d operations, %d Redis commands, %d moves, %d faults %v, failed %v",
-		r.Hours, r.Ops, r.KeyOps, r.Moves, n, r.Faults, r.Failed)
+	return fmt.Sprintf(
+		"%.2f virtual hours, %d operations, %d Redis commands, %d moves, %d faults %v, failed %v; %d messages of streams, closed %v",
+		r.Hours,
+		r.Ops,
+		r.KeyOps,
+		r.Moves,
+		n,
+		r.Faults,
+		r.Failed,
+		r.Messages,
+		r.Closed,
+	)
 }
 
 func setting(name, otherwise string) string {

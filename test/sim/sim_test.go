@@ -18,6 +18,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/talk"
 )
 
 const (
@@ -25,6 +26,8 @@ const (
 	sessionsCount = 6
 	// accountsCount sessions of package bank each do some work once in accountPeriod.
 	accountsCount, accountPeriod = 3, 10 * time.Second
+	// talksCount sessions of package talk have the streams.
+	talksCount = 2
 	// forming is time enough for the first nodes to form a cluster.
 	forming = 10 * time.Second
 )
@@ -61,6 +64,8 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 		w.loadTallies(a),
 		[]string{w.loadDoor(), w.loadWhispers(), w.loadRestores(a)},
 	)
+	talks := w.loadTalks(talksCount)
+	ids = append(ids, talks.Sessions...)
 
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup
@@ -74,9 +79,11 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 	stop()
 	movers.Wait()
 	w.settle(n, a, ledgers, secrets)
+	var streams talk.Counts
 	if !w.violated() {
 		keys.settle()
 		w.settleBank(accounts)
+		streams = w.settleTalks(talks, a)
 	}
 
 	for _, v := range w.violate {
@@ -87,6 +94,7 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 	}
 	r := w.result(ledgers)
 	r.KeyOps = keys.ops
+	r.Messages, r.Closed = streams.Taken+streams.Received, streams.Closed
 	return r
 }
 

@@ -4,6 +4,7 @@ import (
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/bank"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
+	"github.com/baton-cluster/baton/test/talk"
 )
 
 // app is what the nodes serve: the product's key→value application.
@@ -13,6 +14,7 @@ func app() *server.Mux {
 	m.Handle(control.Remind, remind)
 	handleItems(m)
 	bank.Register(m, remember)
+	talk.Register(m)
 	m.HandleRead(control.Reminded, reminded)
 	return m
 }
