@@ -36,6 +36,10 @@ bench-turns: build sdk ## a user's calls in quiet times, and beside a user with 
 bench-rooms: build sdk ## processor time of signals beside Socket.IO's, and of a game with ticks beside one with alarms; installs what it needs
 	cd test/bench/web && npm install --no-fund --no-audit --loglevel=error && node rooms.mjs
 
+.PHONY: bench-streams
+bench-streams: ## an echoed message and a task's token beside a call, and the pauses of both after kill -9; flags in PEER="-ops echo"
+	@$(GO) run ./test/bench/streams $(PEER)
+
 .PHONY: bench-python
 bench-python: build sdk ## processor time of a durable call of a Python handler beside that of a TypeScript one; installs what it needs
 	sdk/python/tests/setup.sh
