@@ -1,6 +1,8 @@
 package operator
 
 import (
+	"slices"
+
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -20,7 +22,11 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 	}
 	c.Collections = []admin.CollectionInfo{}
 	for _, l := range row.GetCollections() {
-		if !wire.IsStreamList(l.GetName()) {
+		// A stream describes its list. A list that has lost its stream takes space too, so it must not be hidden.
+		isListOf := func(t *wire.Timer) bool {
+			return t.GetId().IsStream() && wire.StreamList(t.GetId().GetKey()) == l.GetName()
+		}
+		if !slices.ContainsFunc(row.GetTimers(), isListOf) {
 			c.Collections = append(c.Collections, collectionInfo(l))
 		}
 	}
