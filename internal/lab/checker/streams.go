@@ -162,7 +162,8 @@ func (f *Findings) checkOutput(h StreamHistory) {
 		f.AddViolations(&f.Contradictions, 1, "stream %s: it has closed as %s, but its client got %s", h.Name, a.Reason, c.End)
 	}
 	complete := c.End == StreamDone || c.End == StreamFailed
-	if complete && received < a.Sent {
+	// After a double, the numbers are behind the count of sent messages, although none is missing.
+	if received = max(received, c.Received.count()); complete && received < a.Sent {
 		f.AddViolations(&f.Lost, int(a.Sent-received), "stream %s: %s came after %d messages of %d", h.Name, c.End, received, a.Sent)
 	}
 }
@@ -189,6 +190,14 @@ func (s Sequence) Max() (highest uint64) {
 		highest = max(highest, r.Last)
 	}
 	return highest
+}
+
+// count returns how many numbers were added.
+func (s Sequence) count() (n uint64) {
+	for _, r := range s {
+		n += r.Last - r.First + 1
+	}
+	return n
 }
 
 // String returns the first runs, as in "1-7, 7-9".

@@ -43,6 +43,10 @@ func TestCheckStream(t *testing.T) {
 		"doubles on the way down": {counts{duplicated: 2}, func(h *StreamHistory) {
 			h.Client.Received = sequenceOf(1, 2, 1, 2, 3)
 		}},
+		"a double that is echoed": {counts{duplicated: 2}, func(h *StreamHistory) {
+			h.Account.Taken, h.Client.Received = sequenceOf(1, 2, 2, 3), sequenceOf(1, 2, 2, 3)
+			h.Account.Due, h.Account.Sent = 4, 4
+		}},
 		"disorder on the way up":   {contradiction, func(h *StreamHistory) { h.Account.Taken = sequenceOf(1, 3, 2) }},
 		"disorder on the way down": {contradiction, func(h *StreamHistory) { h.Client.Received = sequenceOf(2, 1, 3) }},
 		"a message without number": {contradiction, func(h *StreamHistory) { h.Client.Received = sequenceOf(0, 1, 2, 3) }},
