@@ -86,6 +86,34 @@ func TestStreamThroughAMoveADeployAndAKill(t *testing.T) {
 	}
 }
 
+// TestSpreadingEndsNoStream: all sessions begin on one node, and two thirds of them move while their streams are busy.
+func TestSpreadingEndsNoStream(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, testcluster.Options{Mux: echoMux})
+	ctx, client, operator := rig.Context(t), c.Client(), c.Admin()
+	var sessions []*baton.Session
+	var streams []*baton.ClientStream[int, int]
+	for range 9 {
+		s, err := client.Open(ctx, baton.OpenOptions{Node: "n1"})
+		rig.Must(t, err)
+		stream, err := echoStream.Open(ctx, s, struct{}{})
+		rig.Must(t, err)
+		sessions, streams = append(sessions, s), append(streams, stream)
+	}
+	_, err := operator.Rebalance(ctx, admin.RebalanceOptions{})
+	rig.Must(t, err)
+	for n, moved := 0, 0; moved < 6 && !t.Failed() && ctx.Err() == nil; n += 10 {
+		moved = 0
+		for i, stream := range streams {
+			if sessions[i].Owner().Name != "n1" {
+				moved++
+			}
+			echoNumbers(t, stream, n, n+10)
+		}
+	}
+	rig.Must(t, ctx.Err())
+}
+
 // distantNetwork delays each packet that a client sends by a round trip.
 type distantNetwork struct {
 	env.OSNetwork

@@ -63,7 +63,8 @@ func (s *session) receive(t *testing.T, from *fakeConn, in *wire.StreamInput) {
 
 func (s *session) steps() (steps []string) {
 	for step := range s.table.Steps() {
-		switch id := step.Timer.GetKey(); {
+		id := step.Timer.GetKey()
+		switch {
 		case step.Release != nil:
 			steps = append(steps, fmt.Sprint(id, " ", step.Release.GetReason().Label()))
 		case step.TrimTo != 0:
@@ -117,7 +118,8 @@ func TestStreamsTakeTurns(t *testing.T) {
 	s.set("a", &wire.StreamRecord{Taken: 1}, 1, 0)
 	wantSteps(t, s, "b1", "a2", "b2", "a3", "b3")
 	s.table.Disconnect(conn, 0)
-	if wantSteps(t, s); conn.memory != 0 {
+	wantSteps(t, s)
+	if conn.memory != 0 {
 		t.Errorf("%d bytes still count for the connection", conn.memory)
 	}
 }
@@ -128,7 +130,8 @@ func TestStreamOfAnEarlierLifeIsLostBeforeItSendsAnything(t *testing.T) {
 	s.set("a", &wire.StreamRecord{FirstEpoch: 1, Recovery: 1}, 1, 5)
 	s.receive(t, conn, &wire.StreamInput{Stream: "a", Number: 1, Message: []byte{0}})
 	s.table.Deliver(s.pieces)
-	if wantSteps(t, s, "a lost"); len(conn.outputs) > 0 {
+	wantSteps(t, s, "a lost")
+	if len(conn.outputs) > 0 {
 		t.Errorf("the client got %v", conn.outputs)
 	}
 }
