@@ -73,8 +73,8 @@ LONGEST = ./test/sim ./server ./cluster ./cli ./store
 # Tests with real nodes wait for much of their time, so it takes three packages to keep two processors busy.
 PACKAGES_AT_ONCE ?= 3
 
-# Packages with goroutines of their own, except those that start whole clusters or take long: see race-others.
-CONCURRENT = ./internal/worker ./internal/client ./cluster/group ./internal/gateway/web ./internal/env/gopool ./internal/net/peer ./internal/raft/raftlog ./internal/raft/transport ./membership ./rpcnet/...
+# The packages that serve a client's requests. make race-others has the other packages with goroutines.
+CONCURRENT = ./internal/worker ./internal/client ./rpcnet/... ./internal/gateway/web ./internal/env/gopool
 
 # Packages whose tests start nodes. make test neither runs nor links them.
 NODE_PACKAGES = ./server ./cluster ./cli ./examples/agent ./internal/gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
@@ -87,24 +87,35 @@ test test-all race: export RAPID_SEED = 1
 
 .PHONY: test
 test: ## while you work: all tests that start no node, and one of three real nodes; two minutes
-	@BATON_QUICK=1 GOGC=400 $(GOTEST) -short ./store $(filter-out $(NODE_PACKAGES),$(TESTED))
+	@GOGC=400 $(GOTEST) -short ./store $(filter-out $(NODE_PACKAGES),$(TESTED))
 
 .PHONY: test-all
-test-all: ## all Go packages, with real nodes and more random rounds
-	$(GOTEST) -p $(PACKAGES_AT_ONCE) -short $(LONGEST) ./...
+test-all: GOTEST += -p $(PACKAGES_AT_ONCE)
+test-all: test ## make test, and then the Go packages that start nodes
+	$(GOTEST) -short $(filter $(NODE_PACKAGES),$(LONGEST)) $(NODE_PACKAGES)
 	cd test/jepsen-lite && $(GOTEST) -short ./...
 
 .PHONY: race
 race: export GORACE = suppressions=$(CURDIR)/test/race.supp
-race: ## the tests of concurrent packages under the race detector
-	$(GOTEST) -short -race $(CONCURRENT)
+race: ## the worker, the client and their connections under the race detector
+	BATON_ONE_PASS=1 $(GOTEST) -p $(PACKAGES_AT_ONCE) -short -race $(CONCURRENT)
 
-# Each suite in CHECK and SOAK is known only at the end of this file.
-.SECONDEXPANSION:
+# These suites leave about one processor idle. They run one at a time.
+WAITING = test-python-quick test-sdk check-web
+# These have no deadlines in real time, so they can run beside WAITING at a low priority.
+COMPUTING = vet fmt-check $(LINT) check-sim
 
-# make test comes last, because go test then has most of its results in the cache.
 .PHONY: check
-check: build fmt-check vet $(LINT) generate-check $$(CHECK) test ## before a change lands, and in CI: also real nodes, simulations, the race detector and the SDKs; under 20 minutes
+check: build generate-check ## before a change lands, and in CI: also real nodes, simulations, the race detector and the SDKs; under 20 minutes
+	$(MAKE) --no-print-directory -j2 check-waiting check-computing
+	$(MAKE) --no-print-directory $(filter-out $(WAITING) $(COMPUTING),$(CHECK))
+
+.PHONY: check-waiting check-computing
+check-waiting:
+	@set -e; for suite in $(WAITING); do $(MAKE) $$suite; done
+
+check-computing:
+	nice $(MAKE) $(COMPUTING)
 
 .PHONY: soak
 soak: ## before a release: every other suite, or those in SOAK="mutants explore", with a table of the results; hours
@@ -126,8 +137,8 @@ RACETEST = $(GOTEST) -timeout 1h -short -race -exec 'env CGO_ENABLED=0'
 
 .PHONY: race-others
 race-others: export GORACE = suppressions=$(CURDIR)/test/race.supp
-race-others: ## the race detector on the packages that make race leaves out, if they have goroutines
-	$(RACETEST) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CONCURRENT) $(CROWDED) ./internal/raft/lease ./test/mutants)")
+race-others: ## the race detector on the packages that make race leaves out, if they have goroutines, and on both passes of the worker's tests
+	$(RACETEST) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(filter-out ./internal/worker,$(CONCURRENT)) $(CROWDED) ./internal/raft/lease ./test/mutants)")
 	$(RACETEST) -p 1 -parallel 1 $(CROWDED)
 	cd test/jepsen-lite && $(RACETEST) ./...
 

@@ -2,6 +2,12 @@ module github.com/baton-cluster/baton
 
 go 1.26.0
 
+// make check installs programs into these directories while go vet searches the module.
+ignore (
+	./bin
+	node_modules
+)
+
 // Keep raft-boltdb at 2.3.0 and raft-wal at 0.4.1: see "The Go module" in docs/operations/upgrading.md.
 require (
 	filippo.io/age v1.3.2

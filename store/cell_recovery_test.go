@@ -9,7 +9,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
-	"github.com/baton-cluster/baton/test/rig"
 )
 
 // trio is a cluster of three cells, indexed by id, whose leaders' steps a test takes one by one.
@@ -245,7 +244,7 @@ func TestRestoredCells(t *testing.T) {
 				if testing.Short() && fates[:2] != "b-" && fates != "-b-" && (now+then)%3 != 0 {
 					continue
 				}
-				if rig.Quick() && (now+3*then)%10 != 0 {
+				if testing.Short() && (now+3*then)%10 != 0 {
 					continue
 				}
 				t.Run(fmt.Sprint(fates, " at step ", now, " from ", then), func(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
-	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -24,15 +23,15 @@ const (
 )
 
 // TestRandomCells runs clusters of up to four cells that grow and shrink, and checks each command against a ledger.
-// It takes the place of the twin for the commands of cells. Without -short it adds new seeds. BATON_CELLS_SEED
-// selects one seed.
+// It takes the place of the twin for the commands of cells. It runs six fixed seeds and forty new ones, or two
+// with -short. BATON_CELLS_SEED selects one seed.
 func TestRandomCells(t *testing.T) {
 	seeds := []uint64{1, 2, 3, 4, 5, 6}
-	for i := 0; i < 40 && !testing.Short(); i++ {
+	for range 40 {
 		seeds = append(seeds, rand.Uint64())
 	}
-	if rig.Quick() {
-		seeds = seeds[:1]
+	if testing.Short() {
+		seeds = seeds[:2]
 	}
 	if seed, err := strconv.ParseUint(os.Getenv("BATON_CELLS_SEED"), 10, 64); err == nil {
 		seeds = []uint64{seed}
@@ -53,7 +52,7 @@ func TestRandomCells(t *testing.T) {
 		"handoff", "sleeping import", "removed cell", "jump", "expiry", "alarm", "replayed key", "message", "failed message, returned true", "failed message, returned false",
 		"import, live true, with an owner true", "import, live false, with an owner true", "import, live false, with an owner false",
 	} {
-		if seen[name] == 0 && len(seeds) > 1 {
+		if seen[name] == 0 && len(seeds) > 2 {
 			t.Errorf("no seed has had this case: %s", name)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"slices"
 	"sort"
 	"strings"
@@ -30,10 +31,11 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(bothSizes{m}) }
 
 // bothSizes runs all tests a second time with partial rows, unless the command line chooses, or runs benchmarks.
+// make race sets BATON_ONE_PASS, which leaves the second pass to make race-others.
 type bothSizes struct{ *testing.M }
 
 func (m bothSizes) Run() int {
-	code, again := m.M.Run(), true
+	code, again := m.M.Run(), os.Getenv("BATON_ONE_PASS") == ""
 	flag.Visit(func(f *flag.Flag) { again = again && f.Name != "partial" && f.Name != "test.bench" })
 	if code != 0 || !again {
 		return code

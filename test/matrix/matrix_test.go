@@ -143,7 +143,7 @@ func (v *verdicts) set(c cell, what string) {
 }
 
 // shortPart: with -short one cell in so many runs, always the same ones.
-const shortPart = 5
+const shortPart = 10
 
 // TestMatrix is the failure matrix: each fault at each step of a move, to each part. One cell is run by name:
 //

@@ -3,7 +3,6 @@
 package rig
 
 import (
-	"os"
 	"testing"
 )
 
@@ -14,7 +13,3 @@ func Must(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
-
-// Quick reports whether make test runs the test. A long random test then runs only a few of its cases.
-// Call it from the test, not from init, so that go test keeps the two results apart in its cache.
-func Quick() bool { return os.Getenv("BATON_QUICK") != "" }

@@ -185,6 +185,9 @@ func (s *stage) cutOff(cell string, cut bool) {
 // TestCellIsRestored: the cell b accepts a batch of messages, and its sender's cell does not learn that. Some receivers
 // move on to the first cell. Then b is lost, and restored from an older backup. The seed draws the moments.
 func TestCellIsRestored(t *testing.T) {
+	if testing.Short() {
+		t.Skip("make sim-cells runs it")
+	}
 	for _, seed := range parseSeeds(t, setting(envSeeds, "1")) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			sceneWith(t, seed, lightLAN, installMail, func(s *stage) { restoreWithMail(s, mathrand.New(mathrand.NewPCG(seed, 8))) })

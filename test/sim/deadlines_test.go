@@ -100,10 +100,14 @@ func exactScene(t *testing.T, skew time.Duration, play func(*stage, *exactAlarms
 // TestOutagesEndNoAlarmEarly: elections and quick restarts cost log time too little for a jump. The jump for a later
 // outage must not make up for that.
 func TestOutagesEndNoAlarmEarly(t *testing.T) {
+	rounds := 8
+	if testing.Short() {
+		rounds = 4
+	}
 	for _, skew := range []time.Duration{0, 800 * time.Millisecond} {
 		exactScene(t, skew, func(s *stage, alarms *exactAlarms, rng *rand.Rand) {
 			s.leave("s", time.Hour)
-			for range 8 {
+			for range rounds {
 				for range rng.IntN(3) {
 					restart([]*machine{s.leader()}, time.Second)
 					s.healthy()

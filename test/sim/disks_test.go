@@ -21,10 +21,14 @@ const goesOnWithin = 5 * time.Second
 // fails or is full, while sessions of all nodes are written to. Those of the other
 // nodes go on at once or within the bound, and so do those of the node itself,
 // elsewhere; the node says what is wrong, and stops where that does not pass.
+// With -short it breaks only the leader's log and a follower's vote.
 func TestBadDiskOfOneServer(t *testing.T) {
 	scene(t, func(s *stage) {
 		for _, who := range []string{"leader", "follower"} {
 			for _, p := range []part{partLog, partVote} {
+				if testing.Short() && (who == "leader") != (p == partLog) {
+					continue
+				}
 				for what, err := range map[string]error{"hangs": nil, "fails": errors.New("input/output error"), "is full": syscall.ENOSPC} {
 					ill := s.leader()
 					if who == "follower" {

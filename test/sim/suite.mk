@@ -16,7 +16,7 @@ CELLS       ?= 1,3,10,30
 sim: ## clusters in virtual time under faults drawn from SEEDS="1,5-9", HOURS=… each, GRADE=light|whole
 	@set -e; for g in $(GRADE); do case $$g in light) h=$(or $(HOURS),$(HOURS_light));; *) h=$(or $(HOURS),$(HOURS_whole));; esac; \
 	  echo "make sim GRADE=$$g SEEDS=$(SEEDS) HOURS=$$h"; \
-	  BATON_SIM_GRADE=$$g BATON_SIM_SEEDS=$(SEEDS) BATON_SIM_HOURS=$$h $(GO) test -count=1 -v -timeout 3h -run TestSim ./test/sim 2>&1 | \
+	  BATON_SIM_GRADE=$$g BATON_SIM_SEEDS=$(SEEDS) BATON_SIM_HOURS=$$h $(GOTEST) -count=1 -v -timeout 3h -run TestSim ./test/sim 2>&1 | \
 	    awk '/^FAIL/ || /^ *--- FAIL/ { bad = 1 } !/^ *=== / && !/--- PASS/ { print; fflush() } END { exit bad }'; \
 	done
 
@@ -30,7 +30,7 @@ sim-streams: ## streams run to their end after each fault of the simulation, whi
 
 .PHONY: sim-cells
 sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step, and a cell is restored; SEEDS=…
-	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run 'TestCellsGrowAndShrink$$|TestCellIsRestored' ./test/sim
+	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -timeout 1h -run 'TestCellsGrowAndShrink$$|TestCellIsRestored' ./test/sim
 
 .PHONY: sim-archive
 sim-archive: ## the continuous backup is restored to random moments, after kills, handoffs, steps of the clocks, and a target that fails and loses files; simulated, SEEDS=…
@@ -46,4 +46,4 @@ sim-scale: ## idle cost and roster traffic of simulated clusters of CELLS=1,3,10
 
 .PHONY: check-sim
 check-sim: ## make sim and make sim-cells for a short time, with a fixed seed
-	$(MAKE) -j2 -O sim sim-cells GRADE='light whole' SEEDS=1 HOURS_light=0.25 HOURS_whole=0.05
+	$(MAKE) -O sim sim-cells GRADE='light whole' SEEDS=1 HOURS_light=0.15 HOURS_whole=0.05

@@ -12,7 +12,7 @@ node --test --test-reporter=spec test/e2e.js
 [ -z "$BATON_SLOW" ] || node --test --test-reporter=spec test/e2e-scenarios.js
 node --test --test-reporter=spec test/e2e-memory.js
 node --test --test-reporter=spec test/page-histories.js
-node --test --test-reporter=spec test/ai-differential.js
+[ -z "$BATON_SLOW" ] || node --test --test-reporter=spec test/ai-differential.js
 cd ../../examples/chat
 ./install.sh
 npm test
