@@ -434,6 +434,7 @@ func TestEveryEffectOfAWriteIsKnown(t *testing.T) {
 		"collections",
 		"expel",
 		"no_room",
+		"shared_values",
 	}
 	fields := (&wire.Write{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
