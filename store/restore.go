@@ -156,7 +156,7 @@ func CheckRestorePage(page *wire.RestorePage) wire.Code {
 	case page.GetCollection().GetClear(), slices.ContainsFunc(page.GetKeys(), (*wire.Change).GetDelete),
 		slices.ContainsFunc(items, func(c *wire.ItemChange) bool { return c.GetReplaced() != nil }),
 		slices.ContainsFunc(page.GetTimers(), func(c *wire.TimerChange) bool {
-			return c.GetCancel() || c.GetAttempt() != nil || !c.GetId().IsWork() && c.GetState().GetStream() == nil
+			return c.GetCancel() || c.GetAttempt() != nil || !c.GetId().IsWork()
 		}):
 		return wire.Code_BAD_REQUEST
 	}

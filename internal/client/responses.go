@@ -34,6 +34,7 @@ func (m *sessionMachine) handleResponse(now time.Duration, resp *wire.Response) 
 			m.out.release(p, Reply{}, outcomeOf(p, resp))
 			break
 		}
+		m.leaveUnwantedStream(p, resp.GetPayload())
 		m.out.release(p, Reply{
 			Payload: resp.GetPayload(), Epoch: resp.GetEpoch(), Seq: p.seq, Change: resp.GetChange(),
 			Node: m.ownerName(), Attempts: int(p.attempt), Leased: resp.GetLeaseLeftUs() > 0, At: now,

@@ -2,6 +2,7 @@ package client
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -142,6 +143,13 @@ func (m *sessionMachine) followStream(s *streamState) {
 	m.reportStream(s)
 }
 
+// leaveUnwantedStream closes the stream that a call has opened, if the caller had given up before the reply came.
+func (m *sessionMachine) leaveUnwantedStream(p *call, reply []byte) {
+	if p.released && strings.HasPrefix(p.method, wire.StreamOpenPrefix) && len(reply) == wire.StreamIDBytes {
+		m.followStream(&streamState{id: string(reply), isOver: true, isLeaving: true})
+	}
+}
+
 // reportStream tells the owner the client's state of a stream. If there is no route, resumeStreams does that later.
 func (m *sessionMachine) reportStream(s *streamState) {
 	if r := m.streamRoute(); r != nil && !s.isGone {
@@ -159,7 +167,7 @@ func (m *sessionMachine) submitMessage(now time.Duration, s *streamState, piece 
 
 func (m *sessionMachine) sendMessages(now time.Duration, s *streamState) {
 	r := m.streamRoute()
-	for r != nil && !s.isLeaving && s.sent < len(s.untaken) && s.sentCost < wire.StreamInputWindow {
+	for r != nil && !s.isLeaving && s.sent < min(len(s.untaken), wire.StreamInputMessagesMax) && s.sentCost < wire.StreamInputWindow {
 		message := &s.untaken[s.sent]
 		message.sentAt = now
 		s.sent++
@@ -208,7 +216,7 @@ func (m *sessionMachine) handleStreamOutput(now time.Duration, r *route, out *wi
 	}
 	hasPauseChanged := s.updatePause()
 	m.sendMessages(now, s)
-	if hasPauseChanged || s.unackedCost >= wire.StreamAckBytes || s.isLeaving != wasLeaving {
+	if hasPauseChanged || s.unackedCost >= wire.StreamAckBytes || s.isLeaving != wasLeaving || out.GetAckWanted() && s.unackedCost > 0 {
 		m.reportStream(s)
 	}
 }

@@ -2684,11 +2684,12 @@ func (x *StreamInput) GetText() string {
 type StreamOutput struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stream        string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	Taken         uint64                 `protobuf:"varint,2,opt,name=taken,proto3" json:"taken,omitempty"`       // the number of the client's messages that have taken effect
-	First         uint64                 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`       // the number of the first piece in this frame, from 1
-	Pieces        [][]byte               `protobuf:"bytes,4,rep,name=pieces,proto3" json:"pieces,omitempty"`      // each a StreamPiece
-	End           *StreamEnd             `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`            // set if the stream has closed, and no piece follows this frame
-	Released      bool                   `protobuf:"varint,6,opt,name=released,proto3" json:"released,omitempty"` // the session keeps nothing more for the client, which may forget the stream; end is set
+	Taken         uint64                 `protobuf:"varint,2,opt,name=taken,proto3" json:"taken,omitempty"`                          // the number of the client's messages that have taken effect
+	First         uint64                 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`                          // the number of the first piece in this frame, from 1
+	Pieces        [][]byte               `protobuf:"bytes,4,rep,name=pieces,proto3" json:"pieces,omitempty"`                         // each a StreamPiece
+	End           *StreamEnd             `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`                               // set if the stream has closed, and no piece follows this frame
+	Released      bool                   `protobuf:"varint,6,opt,name=released,proto3" json:"released,omitempty"`                    // the session keeps nothing more for the client, which may forget the stream; end is set
+	AckWanted     bool                   `protobuf:"varint,7,opt,name=ack_wanted,json=ackWanted,proto3" json:"ack_wanted,omitempty"` // the session is short of space, so the client sends a StreamInput at once
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2756,6 +2757,13 @@ func (x *StreamOutput) GetEnd() *StreamEnd {
 func (x *StreamOutput) GetReleased() bool {
 	if x != nil {
 		return x.Released
+	}
+	return false
+}
+
+func (x *StreamOutput) GetAckWanted() bool {
+	if x != nil {
+		return x.AckWanted
 	}
 	return false
 }
@@ -3288,14 +3296,16 @@ const file_wire_client_proto_rawDesc = "" +
 	"\amessage\x18\x05 \x01(\fR\amessage\x12\x14\n" +
 	"\x05leave\x18\x06 \x01(\bR\x05leave\x12\x16\n" +
 	"\x06status\x18\a \x01(\rR\x06status\x12\x12\n" +
-	"\x04text\x18\b \x01(\tR\x04text\"\xb2\x01\n" +
+	"\x04text\x18\b \x01(\tR\x04text\"\xd1\x01\n" +
 	"\fStreamOutput\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x14\n" +
 	"\x05taken\x18\x02 \x01(\x04R\x05taken\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x16\n" +
 	"\x06pieces\x18\x04 \x03(\fR\x06pieces\x12*\n" +
 	"\x03end\x18\x05 \x01(\v2\x18.baton.wire.v1.StreamEndR\x03end\x12\x1a\n" +
-	"\breleased\x18\x06 \x01(\bR\breleased\"O\n" +
+	"\breleased\x18\x06 \x01(\bR\breleased\x12\x1d\n" +
+	"\n" +
+	"ack_wanted\x18\a \x01(\bR\tackWanted\"O\n" +
 	"\bStanding\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"y\n" +

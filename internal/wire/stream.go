@@ -52,6 +52,9 @@ const (
 	// StreamInputWindow limits a client: it sends a message of a stream only while those that it has sent, and that are
 	// not taken yet, are smaller together.
 	StreamInputWindow = 256 << 10
+	// StreamInputMessagesMax also limits a client: it has at most so many messages of a stream on their way. A node
+	// paces a user's frames in their order, so more would delay the client's calls.
+	StreamInputMessagesMax = 256
 	// StreamOutputWindow limits the owner: it sends a piece only while the unacknowledged pieces of all streams of the
 	// attachment are smaller together.
 	StreamOutputWindow = 1 << 20

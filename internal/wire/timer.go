@@ -30,9 +30,9 @@ func (id *TimerID) IsStream() bool {
 	return id.GetKind() == TimerKind_TIMER_KIND_STREAM || id.GetKind() == TimerKind_TIMER_KIND_APP_STREAM
 }
 
-// IsWork reports whether the timer holds an alarm or a task.
+// IsWork reports whether the timer holds an alarm, a task or a stream.
 func (id *TimerID) IsWork() bool {
-	return id.GetKind() == TimerKind_TIMER_KIND_ALARM || id.GetKind() == TimerKind_TIMER_KIND_APP_ALARM || id.IsTask()
+	return id.GetKind() == TimerKind_TIMER_KIND_ALARM || id.GetKind() == TimerKind_TIMER_KIND_APP_ALARM || id.IsTask() || id.IsStream()
 }
 
 // BelongsToApp reports whether an app runs the timer's handlers.

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -94,10 +95,12 @@ type streamLane struct {
 }
 
 var (
-	// streamMessagePolicy is the policy for the messages of streams. A message waits for a while if the cluster lacks
-	// space, or the inbox of a receiver is full. Any other refusal closes its stream.
+	// noSpaceForItems lists the refusals of which the lists of streams can be the cause.
+	noSpaceForItems = []wire.Code{wire.Code_COLLECTIONS_FULL, wire.Code_QUOTA_EXCEEDED, wire.Code_BUDGET_EXCEEDED}
+	// streamMessagePolicy is the policy for the messages of streams. A message waits for a while if space is lacking,
+	// which a trim may free. Any other refusal closes its stream.
 	streamMessagePolicy = policy{
-		noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_INBOX_FULL}, spaceWait: hookSpaceWait,
+		noSpaceCodes: append([]wire.Code{wire.Code_INBOX_FULL}, noSpaceForItems...), spaceWait: hookSpaceWait,
 		recordsRefusal: true, pauseMin: 5 * time.Millisecond, pauseMax: 250 * time.Millisecond,
 	}
 	// streamUpkeepPolicy is the policy for trims and releases, which run until they succeed.
@@ -115,6 +118,7 @@ func (streamSource) offer(b *batch) {
 	if s.streams.IsEmpty() {
 		return
 	}
+	s.streams.CheckMemories(s.w.app.Hooks().AppsVersion, func(name string) bool { return s.w.app.LacksMemoryStream(s.id, name) })
 	if next := s.streams.Expire(s.w.cfg.Clock.Now(), s.w.isAfterDelay()); next > 0 {
 		s.wakeAfter(next)
 	}
@@ -126,14 +130,14 @@ func (streamSource) offer(b *batch) {
 	}
 }
 
-// makesSpaceFor closes the stream with the largest backlog if the log has refused a request for lack of space, and
-// reports whether it does. The request may then run once more. s.mu is held.
+// makesSpaceFor lets the streams free what they can if the log has refused a request for lack of space. It reports
+// whether one of them closes for that. The request may then run once more. s.mu is held.
 func (s *session) makesSpaceFor(r *request, code wire.Code) bool {
-	lacksSpace := code == wire.Code_COLLECTIONS_FULL || code == wire.Code_QUOTA_EXCEEDED || code == wire.Code_BUDGET_EXCEEDED
-	if !lacksSpace || r.hasMadeSpace {
+	if !slices.Contains(noSpaceForItems, code) || r.hasMadeSpace {
 		return false
 	}
 	s.updateStreams()
+	s.streams.SaveSpace()
 	r.hasMadeSpace = s.streams.Shed()
 	return r.hasMadeSpace
 }

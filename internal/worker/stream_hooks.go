@@ -57,7 +57,7 @@ func (w *Worker) runStreamHook(tx *handler.Tx, r *request, payload []byte) ([]by
 	}
 	_, err := w.app.Invoke(tx, call)
 	if err == handler.ErrNoEndHook {
-		return nil, tx.EndByDefault(call.Stream.Stream.ID)
+		return nil, tx.EndAfterTasks(call.Stream.Stream.ID)
 	}
 	return nil, err
 }
@@ -144,7 +144,7 @@ func (m *streamMessage) finish(b *batch, r *request, _ *wire.Result, err error) 
 	}
 }
 
-// streamUpkeep is the work that trims or releases a stream.
+// streamUpkeep is the work that trims, closes or releases a stream.
 type streamUpkeep streams.Step
 
 func (u streamUpkeep) run(b *batch, _ *request) (*wire.Write, error) {
@@ -152,9 +152,12 @@ func (u streamUpkeep) run(b *batch, _ *request) (*wire.Write, error) {
 		return nil, errNotFirst
 	}
 	return b.writeWithoutHandler(func(tx *handler.Tx) error {
-		if u.Release != nil {
+		switch {
+		case u.Release != nil:
 			tx.ReleaseStream(u.Timer.GetKey(), u.Release)
 			return nil
+		case u.Close != nil:
+			return tx.CloseStream(u.Timer.GetKey(), u.Close)
 		}
 		_, err := tx.Trim(wire.StreamList(u.Timer.GetKey()), u.TrimTo)
 		return err

@@ -42,6 +42,10 @@ func newStreamWorld(t *testing.T) (alarmWorld, *client, string) {
 			_, err := tx.Incr("n", 1)
 			return err
 		})
+		m.Handle("fill", func(tx *handler.Tx, _ []byte) ([]byte, error) {
+			_, err := tx.Append("ballast", make([]byte, wire.ValueBytesMax))
+			return nil, err
+		})
 	}, "a", "b")}
 	c := w.open("a", "s", true)
 	c.resolvedAs(c.write(wire.StreamOpenPrefix+"talk", ""), wire.Code_UPGRADE_NOT_FINAL)
@@ -189,6 +193,23 @@ func TestBacklogGivesWayToACall(t *testing.T) {
 		other.awaitTaken(1)
 		c.awaitEnd(wire.Code_STREAM_TOO_SLOW)
 		w.wantKeys("n", "2", "too_slow9", "1")
+	})
+}
+
+// TestDeliveredPiecesGiveWay: the session has space for fewer pieces than are usually trimmed at once.
+func TestDeliveredPiecesGiveWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c, id := newStreamWorld(t)
+		w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ItemBytesMax: 1 << 20}}})
+		c.ok(c.write("fill", ""), "")
+		c.say(id, 1, 1, 10<<10)
+		c.awaitTaken(1)
+		c.say(id, 2, 1, 10<<10)
+		c.streamOutput((*wire.StreamOutput).GetAckWanted)
+		c.sendInput(&wire.StreamInput{Stream: id, Received: 1})
+		w.run(time.Second)
+		c.awaitTaken(2)
+		w.wantKeys("n", "2")
 	})
 }
 

@@ -96,7 +96,9 @@ func (tx *Tx) ReplaceTimer(s *Session, id *wire.TimerID, t *wire.Timer) {
 	s.timers += int(one(t != nil) - one(old != nil))
 	s.attempts += int(one(t.GetAttempt() != nil) - one(old.GetAttempt() != nil))
 	s.kept += int(one(t.KeepsFailure()) - one(old.KeepsFailure()))
-	tx.findFirstTimer(s)
+	if t.GetDueUs() != old.GetDueUs() { // each message of a stream rewrites its timer, with the same time
+		tx.findFirstTimer(s)
+	}
 }
 
 func (tx *Tx) findFirstTimer(s *Session) {

@@ -211,6 +211,105 @@ func TestEndOfTheClientsMessagesDoesNotCutATasksAnswer(t *testing.T) {
 	})
 }
 
+func TestCloseAfterTheEndOfTheMessagesCancelsTheAnswer(t *testing.T) {
+	sp := &speaker{pause: time.Second}
+	run(t, sp.register, func(t *testing.T, a *app) {
+		st := openTalk(t, a.open("s"), 50)
+		st.CloseSend()
+		recvNumbers(t, st, 0, 1)
+		if err := st.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
+		a.wantJournal("s", "cancelled: heard 0, sent 1")
+	})
+}
+
+func TestStreamFailsWithTheResultHandlerOfItsTask(t *testing.T) {
+	register := func(mux *server.Mux) {
+		speak := server.Task(mux, "speak", func(t *server.TaskCtx, id string) (none, error) {
+			return none{}, server.TaskStream(t, talk, id).Send("0", nil)
+		}, func(*server.Tx, none, error) error { return errors.New("the handler has a bug") })
+		serveTalk(talkHooks{Open: func(tx *server.Tx, s *talkServer, _ int) error { return speak.Start(tx, s.ID()) }})(mux)
+	}
+	run(t, register, func(t *testing.T, a *app) {
+		if got, err := recvEnd(t, openTalk(t, a.open("s"), 0), 0); got != 1 || baton.CodeOf(err) != baton.CodeHandlerError {
+			t.Errorf("the stream has ended after %d messages with %v", got, err)
+		}
+	})
+}
+
+func TestExpulsionClosesTheUsersStreams(t *testing.T) {
+	run(t, serveTalk(talkHooks{}), func(t *testing.T, a *app) {
+		s := a.open("s")
+		own, expelled := openTalk(t, s, 0), openTalk(t, a.Join("eve", s), 0)
+		a.do(s, func(tx *server.Tx) error { return errors.Join(tx.Expel("eve"), broadcast("0")(tx)) })
+		if got, err := recvEnd(t, expelled, 0); got != 0 || baton.CodeOf(err) != baton.CodeStreamLost {
+			t.Errorf("the stream has ended after %d messages with %v", got, err)
+		}
+		recvNumbers(t, own, 0, 1)
+		a.wantJournal("s", "lost: heard 0, sent 1")
+	})
+}
+
+func TestStreamsThatComeAndGoQuicklyAreNotRefused(t *testing.T) {
+	run(t, serveTalk(talkHooks{Close: func(*server.Tx, *talkServer, server.StreamEnd) error {
+		time.Sleep(10 * time.Millisecond)
+		return nil
+	}}), func(t *testing.T, a *app) {
+		s := a.open("s")
+		var clients sync.WaitGroup
+		for range 8 {
+			clients.Go(func() {
+				for range 30 {
+					st, err := talk.Open(t.Context(), s.Session, 0)
+					if err == nil {
+						err = st.Close(t.Context())
+					}
+					if err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		clients.Wait()
+	})
+}
+
+// TestStreamWhoseOpeningWasGivenUpIsClosed: the context ends while the Write of the open hook is being committed.
+func TestStreamWhoseOpeningWasGivenUpIsClosed(t *testing.T) {
+	var giveUp context.CancelFunc
+	register := func(mux *server.Mux) {
+		serveTalk(talkHooks{})(mux)
+		mux.Handle("give up", func(*server.Tx, []byte) ([]byte, error) { // it runs behind the hook, in the same batch
+			giveUp()
+			time.Sleep(time.Millisecond)
+			return nil, nil
+		})
+	}
+	run(t, register, func(t *testing.T, a *app) {
+		s := a.open("s")
+		var ctx context.Context
+		ctx, giveUp = context.WithCancel(t.Context())
+		block := a.action(func(*server.Tx) error { time.Sleep(10 * time.Millisecond); return nil })
+		var calls sync.WaitGroup
+		for _, call := range []func(){
+			func() { _, _ = runAction.Call(t.Context(), s, block) },
+			func() {
+				if _, err := talk.Open(ctx, s.Session, 0); !errors.Is(err, context.Canceled) {
+					t.Errorf("Open returns %v", err)
+				}
+			},
+			func() { _, _ = s.Call(t.Context(), "give up", nil) },
+		} {
+			calls.Go(call)
+			a.Settle()
+		}
+		calls.Wait()
+		a.wantJournal("s", "cancelled: heard 0, sent 0")
+	})
+}
+
 // TestCutStreamDoesNotEndCleanly: the task returns nil when its time is up.
 func TestCutStreamDoesNotEndCleanly(t *testing.T) {
 	sp := &speaker{pause: 20 * time.Millisecond, options: []server.TaskOption{server.TaskTimeout(time.Second), server.TaskAttempts(2)}}

@@ -156,7 +156,8 @@ func TestStreamsOfAnAbsentClient(t *testing.T) {
 	})
 }
 
-// TestStreamsOfARestoredSession: each stream in a backup gets one close after the restore, and leaves nothing.
+// TestStreamsOfARestoredSession: if alarms and tasks are restored, each stream in the backup gets one close. Otherwise no
+// close hook runs, because it may have run since the backup. Nothing of a stream is left.
 func TestStreamsOfARestoredSession(t *testing.T) {
 	skipStreamScene(t)
 	for _, timers := range []bool{false, true} {
@@ -175,7 +176,21 @@ func TestStreamsOfARestoredSession(t *testing.T) {
 				rig.Must(t, err)
 				secret, err = hex.DecodeString(restored.Secret)
 				rig.Must(t, err)
+				if !timers {
+					info, err := s.admin.Session(s.c.within(patience), id)
+					rig.Must(t, err)
+					hasList := slices.ContainsFunc(
+						info.Contents.Collections,
+						func(c admin.CollectionInfo) bool { return wire.IsStreamList(c.Name) },
+					)
+					if hasList || len(info.Contents.Streams) > 0 || saved.Timers == 0 {
+						t.Errorf("of %d timers, the session has %+v", saved.Timers, info.Contents)
+					}
+				}
 			})
+			if !timers {
+				return
+			}
 			l.MarkRestored(id, secret)
 			if counts := s.settleTalks(l, s.admin); counts.Closed[checker.StreamLost] == 0 {
 				t.Errorf("no stream has closed as lost: %+v", counts)

@@ -152,7 +152,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
 		metricDisk, metricSetAside, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricCallers, metricCallerRefusals, metricClientMemory, metricClientsShed, metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
-		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
+		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricStreamsClosed, metricTimeouts,
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
 		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricSentAway, metricFailovers, metricJournal,

@@ -173,16 +173,13 @@ func (r *Restorer) sendPages(ctx context.Context, s *Session, ref admin.RestoreR
 	return pages, err
 }
 
-// convertTimers removes the timers that are not restored, with the output of their tasks. The others keep their time of
-// day and their cause, from which idempotency keys derive. Streams always stay: they close as lost, and their close hooks
-// undo what their open hooks have left in the restored state.
+// convertTimers removes the timers that are not restored, with the lists of their tasks and streams. The others keep their time of
+// day and their cause, from which idempotency keys derive.
 func (r *Restorer) convertTimers(page *wire.RestorePage, saved *savedTime) {
-	if !r.options.Timers && wire.IsOutputList(page.GetCollection().GetName()) {
+	if !r.options.Timers && wire.IsInternalList(page.GetCollection().GetName()) {
 		page.Collection = nil
 	}
-	page.Timers = slices.DeleteFunc(page.Timers, func(t *wire.TimerChange) bool {
-		return !t.GetId().IsStream() && !(r.options.Timers && t.GetId().IsWork())
-	})
+	page.Timers = slices.DeleteFunc(page.Timers, func(t *wire.TimerChange) bool { return !r.options.Timers || !t.GetId().IsWork() })
 	for _, t := range page.Timers {
 		convertTimer(t, saved, time.Now())
 	}

@@ -17,14 +17,15 @@ var streamKinds = map[handler.StreamHook]string{
 
 // streamInfo describes a stream to an app.
 type streamInfo struct {
-	ID      string          `json:"id"`
-	Name    string          `json:"name"`
-	Member  string          `json:"member"`
-	Tab     string          `json:"tab"`
-	Data    json.RawMessage `json:"data,omitempty"`
-	Sent    uint64          `json:"sent"`
-	Backlog int             `json:"backlog"`
-	End     *streamEnd      `json:"end,omitempty"`
+	ID       string          `json:"id"`
+	Name     string          `json:"name"`
+	Member   string          `json:"member"`
+	Tab      string          `json:"tab"`
+	Data     json.RawMessage `json:"data,omitempty"`
+	Sent     uint64          `json:"sent"`
+	Backlog  int             `json:"backlog"`
+	InMemory bool            `json:"in_memory,omitempty"`
+	End      *streamEnd      `json:"end,omitempty"`
 }
 
 type streamEnd struct {
@@ -42,7 +43,7 @@ func describeStream(s handler.StreamInfo) *streamInfo {
 		Tab:     s.Client.ID,
 		Data:    s.Data,
 		Sent:    s.Sent,
-		Backlog: s.Backlog,
+		Backlog: s.Backlog, InMemory: s.InMemory,
 	}
 	if s.End == nil {
 		return info
@@ -64,6 +65,20 @@ func listStreams(tx *handler.Tx) (list []*streamInfo) {
 		}
 	}
 	return list
+}
+
+// LacksMemoryStream reports whether apps of the session's type are connected, and none of them declares a stream of
+// that name that it feeds from its memory. No app would then ever send on such a stream again, or close it.
+func (r Router) LacksMemoryStream(session, name string) (lacks bool) {
+	typ, _ := typeOf(session)
+	for _, c := range r.Pool.connections() {
+		t := c.typeServing(typ, session)
+		if t != nil && t.Streams[name].InMemory {
+			return false
+		}
+		lacks = lacks || t != nil
+	}
+	return lacks
 }
 
 // newStreamRequest returns the request that runs a stream's hook in an app. It fails with BAD_PAYLOAD if no app could

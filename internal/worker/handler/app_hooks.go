@@ -31,3 +31,12 @@ func (g *Guard) TracksMembers(session string) bool {
 	own, app := g.Hooks(), g.AppHooks(session)
 	return own.Join || own.Leave || app.Join || app.Leave
 }
+
+// LacksMemoryStream reports whether apps serve the session, and none of them feeds streams of the given name from its
+// memory. It calls the optional method of that name of the wrapped Application.
+func (g *Guard) LacksMemoryStream(session, name string) bool {
+	apps, ok := g.Application.(interface {
+		LacksMemoryStream(session, name string) bool
+	})
+	return ok && apps.LacksMemoryStream(session, name)
+}

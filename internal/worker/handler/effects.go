@@ -65,6 +65,7 @@ func (tx *Tx) End() {
 // discards them and fails with VALUE_TOO_LARGE.
 func (tx *Tx) Keep() (*wire.Write, error) {
 	o := tx.over
+	tx.releaseStreamsOfExpelled()
 	tx.dropEndedOutputs()
 	w := &wire.Write{
 		Pushes:      tx.pushes,

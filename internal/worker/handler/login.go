@@ -34,7 +34,8 @@ var ErrNoAuthorizer error = wire.Errorf(
 )
 
 // Expel withdraws the permission that the authorization hook has given a logged-in user in this session. It takes
-// effect when this handler's Write commits; the user must then be authorized again. Expel fails with BAD_REQUEST for an
+// effect when this handler's Write commits; the user's streams then close, and the user must be authorized again. Expel
+// fails with BAD_REQUEST for an
 // invalid identity, and with TOO_MANY if the handler expels more than wire.ExpelMax users.
 func (tx *Tx) Expel(user string) error {
 	tx.mu.Lock()

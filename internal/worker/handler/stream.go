@@ -17,6 +17,7 @@ import (
 type StreamInfo struct {
 	ID, Name string
 	InApp    bool            // an app has the stream's hooks
+	InMemory bool            // the app feeds the stream from its memory
 	Client   wire.Tab        // the tab that has opened the stream
 	Data     []byte          // what SetStreamData has stored; must not be modified
 	Sent     uint64          // the number of messages for the client
@@ -65,14 +66,15 @@ var (
 func DescribeStream(t *wire.Timer, list *wire.Collection) StreamInfo {
 	record := t.GetState().GetStream()
 	info := StreamInfo{
-		ID:      t.GetId().GetKey(),
-		Name:    t.GetId().GetName(),
-		InApp:   t.GetId().BelongsToApp(),
-		Client:  record.Client(),
-		Data:    t.GetPayload(),
-		Sent:    record.GetSent(),
-		Backlog: int(list.GetBytes()),
-		End:     record.GetEnd(),
+		ID:       t.GetId().GetKey(),
+		Name:     t.GetId().GetName(),
+		InApp:    t.GetId().BelongsToApp(),
+		InMemory: record.GetInMemory(),
+		Client:   record.Client(),
+		Data:     t.GetPayload(),
+		Sent:     record.GetSent(),
+		Backlog:  int(list.GetBytes()),
+		End:      record.GetEnd(),
 	}
 	if info.End == nil {
 		info.Sent = list.GetLast() - record.GetContinued()

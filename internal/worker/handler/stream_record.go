@@ -1,9 +1,7 @@
 package handler
 
 import (
-	"bytes"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -27,6 +25,15 @@ var EndGaveWay = &wire.StreamEnd{
 	Message: "the stream has given way to a new one while its client was away",
 }
 
+var (
+	endExpelled = &wire.StreamEnd{
+		Reason:  wire.StreamEnd_REASON_LOST,
+		Code:    wire.Code_STREAM_LOST,
+		Message: "a handler has expelled the stream's user",
+	}
+	errAwaitsCloseHooks = NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the close hooks of earlier streams must run first: retry")}
+)
+
 // NewStream is a stream that a client asks to open.
 type NewStream struct {
 	Name  string
@@ -38,7 +45,8 @@ type NewStream struct {
 
 // BeginStream adds the record of a stream of the calling tab, and returns its description. The id derives from the
 // call, so it is the same in each run. If the stream would exceed a limit, BeginStream names an absent stream that the
-// caller must release in this transaction, or fails with TOO_MANY.
+// caller must release in this transaction, or fails with TOO_MANY. It returns a NotRunError if the stream only has to
+// wait for close hooks that are about to run.
 func (tx *Tx) BeginStream(s NewStream) (_ StreamInfo, givesWay string, err error) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -67,11 +75,15 @@ func (tx *Tx) BeginStream(s NewStream) (_ StreamInfo, givesWay string, err error
 // stream that must give way, or "" if none must.
 func checkStreamLimits(records []*wire.Timer, member string, absent []string) (givesWay string, err error) {
 	var own, live, ownLive []string
+	var isHookDue, isOwnHookDue bool
 	for _, t := range records {
 		id, record := t.GetId().GetKey(), t.GetState().GetStream()
 		isOwn := record.Client().MemberID() == member
 		if isOwn {
 			own = append(own, id)
+		}
+		if record.GetReleased() && t.GetState().GetFailures() == 0 {
+			isHookDue, isOwnHookDue = true, isOwnHookDue || isOwn
 		}
 		if !record.GetReleased() {
 			live = append(live, id)
@@ -82,10 +94,12 @@ func checkStreamLimits(records []*wire.Timer, member string, absent []string) (g
 	}
 	var candidates []string
 	switch {
+	case len(own) >= recordsPerMemberMax && isOwnHookDue, len(records) >= recordsPerSessionMax && isHookDue:
+		return "", errAwaitsCloseHooks
 	case len(own) >= recordsPerMemberMax || len(records) >= recordsPerSessionMax:
 		return "", wire.Errorf(
 			wire.Code_TOO_MANY,
-			"too many closed streams wait for their close hooks: open the stream later, or see `baton session show` for failed hooks",
+			"the close hooks of too many streams have failed: see `baton session show`, and `baton session retry`",
 		)
 	case len(ownLive) >= wire.StreamsPerMemberMax:
 		candidates = ownLive
@@ -136,16 +150,39 @@ func (tx *Tx) TakeMessage(id string, message wire.StreamPiece) (StreamInfo, erro
 	return DescribeStream(t, tx.streamList(id)), nil
 }
 
-// EndByDefault does what follows the end of a client's messages if the stream has no hook for that: it closes the
-// stream. But the client would take a clean end for the end of an answer that a task is still sending. So EndByDefault
-// fails with ErrLater while the session has a task whose key or input contains the stream's id.
-func (tx *Tx) EndByDefault(id string) error {
-	for _, t := range tx.allTimers() {
-		if t.GetId().IsTask() && (strings.Contains(t.GetId().GetKey(), id) || bytes.Contains(t.GetPayload(), []byte(id))) {
-			return ErrLater
+// EndAfterTasks does what follows the end of a client's messages if the stream has no hook for that. It marks the
+// stream, which then closes once no task has its id. Otherwise the client would take a clean end for the end of an answer
+// that a task is still sending.
+func (tx *Tx) EndAfterTasks(id string) error {
+	return tx.editOpenRecord(id, func(r *wire.StreamRecord) { r.EndsAfterTasks = true })
+}
+
+// MarkStreamInMemory records that an app feeds a stream from its memory.
+func (tx *Tx) MarkStreamInMemory(id string) error {
+	return tx.editOpenRecord(id, func(r *wire.StreamRecord) { r.InMemory = true })
+}
+
+func (tx *Tx) editOpenRecord(id string, edit func(*wire.StreamRecord)) error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	t, err := tx.findOpenStream(id)
+	if err == nil {
+		edit(tx.editStream(t).State.Stream)
+	}
+	return err
+}
+
+// releaseStreamsOfExpelled ends the streams of the users whom the handler has expelled. A user who is admitted again
+// must open new streams, so that their open hooks check the user's new rights (P7).
+func (tx *Tx) releaseStreamsOfExpelled() {
+	if len(tx.expelled) == 0 {
+		return
+	}
+	for _, t := range timersAfter(tx.over.base, slices.Concat(tx.over.timers, tx.timers)) {
+		if r := t.GetState().GetStream(); r != nil && !r.GetReleased() && slices.Contains(tx.expelled, r.GetIdentity()) {
+			tx.ReleaseStream(t.GetId().GetKey(), endExpelled)
 		}
 	}
-	return tx.CloseStream(id, &wire.StreamEnd{})
 }
 
 // ReleaseStream deletes the messages that wait for a stream's client. If the stream is open, it closes with the given

@@ -19,7 +19,7 @@ func (s *stream) needsTrim() bool {
 		return false
 	}
 	count := s.received - s.list.First() + 1
-	return s.isCongested() || count*s.list.GetBytes()/s.list.GetCount() >= trimBytesMin
+	return s.savesSpace || s.isCongested() || count*s.list.GetBytes()/s.list.GetCount() >= trimBytesMin
 }
 
 // backlog returns the size of the stream's list, or 0 if the list is about to shrink.
@@ -41,6 +41,17 @@ func (t *Table) releaseSlowReaders() {
 	}
 	if total > wire.SessionBacklogMax {
 		t.Shed()
+	}
+}
+
+// SaveSpace makes the streams delete each piece as soon as its client has it, and asks the clients which pieces they
+// have. Otherwise delivered pieces could fill the rest of a quota for good.
+func (t *Table) SaveSpace() {
+	for _, s := range t.streams {
+		if !s.savesSpace && s.follower != nil && s.received < s.follower.sent {
+			send(s.follower.conn, &wire.StreamOutput{Stream: s.id, Taken: s.follower.toldTaken, AckWanted: true})
+		}
+		s.savesSpace = true
 	}
 }
 

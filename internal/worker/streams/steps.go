@@ -8,12 +8,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Step is a Write that a stream needs. Exactly one of Release, TrimTo and Message is set.
+// Step is a Write that a stream needs. Exactly one of Release, Close, TrimTo and Message is set.
 type Step struct {
 	Timer *wire.TimerID // has the stream's name, and its id as the key
 
 	// Release deletes the stream's list. It is the end of the stream if that is still open.
 	Release *wire.StreamEnd
+	// Close closes the stream. Its client still gets all messages.
+	Close *wire.StreamEnd
 	// TrimTo deletes the pieces up to this number.
 	TrimTo uint64
 
@@ -28,27 +30,40 @@ type Step struct {
 
 // hasMessage reports whether the hook for a message of the stream may run now.
 func (s *stream) hasMessage() bool {
-	return s.follower != nil && len(s.follower.inbox) > 0 && s.release == nil && !s.isCongested()
+	return s.follower != nil && len(s.follower.inbox) > 0 && s.release == nil && s.close == nil && !s.isCongested()
+}
+
+// upkeep returns the step without a hook that the stream needs, and whether there is one.
+func (s *stream) upkeep() (Step, bool) {
+	step := Step{Timer: s.timer.GetId()}
+	switch {
+	case s.release != nil:
+		step.Release = s.release
+	case s.close != nil:
+		step.Close = s.close
+	case s.needsTrim():
+		step.TrimTo = s.received
+	default:
+		return Step{}, false
+	}
+	return step, true
 }
 
 // HasWork reports whether Steps or Deliver would do something, or a client is absent.
 func (t *Table) HasWork() bool {
 	return slices.ContainsFunc(t.streams, func(s *stream) bool {
-		return s.follower == nil || s.release != nil || s.needsTrim() || s.hasMessage() || t.hasOutput(s)
+		return s.follower == nil || s.release != nil || s.close != nil || s.needsTrim() || s.hasMessage() || t.hasOutput(s)
 	})
 }
 
-// Steps yields the Writes that the streams need, the most urgent first: releases and trims, which free space, and then
+// Steps yields the Writes that the streams need, the most urgent first: those that run no hook, and then
 // one message of each stream in turn. The stream that has waited longest comes first. A step is yielded again until
 // Update shows its effect.
 func (t *Table) Steps() iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		var waiting []*stream
 		for _, s := range t.streams {
-			if s.release != nil && !yield(Step{Timer: s.timer.GetId(), Release: s.release}) {
-				return
-			}
-			if s.release == nil && s.needsTrim() && !yield(Step{Timer: s.timer.GetId(), TrimTo: s.received}) {
+			if step, ok := s.upkeep(); ok && !yield(step) {
 				return
 			}
 			if s.hasMessage() {

@@ -37,6 +37,7 @@ type Table struct {
 	// unacknowledged holds the cost of the pieces that are on their way to each connection, for all its streams.
 	unacknowledged map[Conn]int
 	turns          uint64 // counts the turns in which a stream has taken messages
+	appsVersion    uint64 // at the last CheckMemories
 	deliveries     int    // counts the calls of Deliver, which begins with another stream each time
 }
 
@@ -54,7 +55,11 @@ type stream struct {
 	absentSince time.Duration // since when follower is nil
 	received    uint64        // the last piece that the client has acknowledged
 	// release, if set, means that the stream is to be released, and is its end if it is still open.
-	release    *wire.StreamEnd
+	release *wire.StreamEnd
+	// close, if set, is the end with which the stream is to close because of its tasks; see producers.go.
+	close *wire.StreamEnd
+	// savesSpace is set once the session has lacked space. Each piece is then deleted as soon as the client has it.
+	savesSpace bool
 	turn       uint64 // Table.turns when the stream last took a message
 	takenFirst uint64 // the record's count of taken messages when this entry was made
 }
@@ -120,6 +125,7 @@ func (t *Table) Update(c Committed, now time.Duration) {
 		return isGone
 	})
 	t.releaseSlowReaders()
+	t.checkTasks(c.Timers)
 }
 
 func (t *Table) add(timer *wire.Timer, now time.Duration) *stream {

@@ -171,3 +171,13 @@ func TestAbsenceDoesNotCountWhileTheLogIsDelayed(t *testing.T) {
 	s.table.Expire(time.Hour+wire.StreamAbsenceMax, false)
 	wantSteps(t, s, "a lost")
 }
+
+func TestStreamFromMemoryIsLostWhenNoAppHasIt(t *testing.T) {
+	s := &session{}
+	s.set("a", &wire.StreamRecord{InMemory: true}, 1, 0)
+	s.set("b", &wire.StreamRecord{}, 1, 0)
+	s.table.CheckMemories(1, func(string) bool { return false })
+	wantSteps(t, s)
+	s.table.CheckMemories(2, func(string) bool { return true })
+	wantSteps(t, s, "a lost")
+}
