@@ -1,9 +1,10 @@
 // What a page sends for its streams, and what it makes of the owner's frames. page-histories.js and test/web have real nodes.
 import assert from 'node:assert/strict'
-import { getEventListeners } from 'node:events'
+import { getEventListeners, once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { afterEach, beforeEach, test } from 'node:test'
 import { connect } from 'baton-sdk/client'
+import { WebSocket, WebSocketServer } from 'ws'
 import { accept, ATTACH, CONFIRM, DETACH, net, pass, REQUEST, settled, until } from './fake-nodes.js'
 
 const STREAM_INPUT = 24
@@ -276,6 +277,63 @@ test('a signal cancels a stream, also while it opens', async () => {
   assert.deepEqual(await inputs(guest), [])
 })
 
+/** Each begins a stream, and returns a function that gives it up. */
+const givingUp = {
+  'a stream that is closed'() {
+    const stream = session.stream('talk')
+    return async () => assert.deepEqual([await stream.close(), await readAll(stream)], [true, ['cancelled']])
+  },
+  'a stream that is aborted with a message'() {
+    const controller = new AbortController()
+    void session.stream('talk', undefined, { signal: controller.signal }).send('a')
+    return () => controller.abort()
+  },
+  'a WebSocket that is closed'() {
+    const ws = session.webSocket('talk')
+    return () => ws.close()
+  },
+}
+
+for (const [name, begin] of Object.entries(givingUp)) {
+  test(`${name} at once sends nothing`, async () => {
+    await begin()()
+    await pass(100)
+    assert.deepEqual(net.sockets, [])
+  })
+
+  test(`${name} while the page connects does not open`, async () => {
+    const giveUp = begin()
+    session.stream('other')
+    await until(() => net.waiting.length > 0)
+    await giveUp()
+    const guest = await admit()
+    assert.equal(`${(await replyToOpen(guest))[7]}`, 'baton.stream.open/other')
+    assert.deepEqual(await inputs(guest), [{}])
+  })
+}
+
+test('a stream that is closed at once still delivers its messages', async () => {
+  const stream = session.stream('talk')
+  void stream.send('a')
+  const closing = stream.close()
+  const guest = await serve()
+  assert.deepEqual(await numbers(guest), [1])
+  guest.send(output({ taken: 1, ...cancelled }))
+  assert.equal(await closing, true)
+})
+
+test('a detach or a logout right after the beginning of a stream sends nothing', async () => {
+  for (const [leave, code] of [
+    [() => session.detach(), 'cancelled'],
+    [() => client.logOut(), 'logged_out'],
+  ]) {
+    const stream = session.stream('talk')
+    await settled(leave())
+    await assert.rejects(settled(stream.opened), { code })
+    assert.deepEqual(net.sockets, [])
+  }
+})
+
 test('a stream that gets no place fails, and does not use HTTP', async t => {
   const fetch = t.mock.method(globalThis, 'fetch')
   const stream = session.stream('talk')
@@ -311,7 +369,7 @@ test('pagehide leaves the streams, and a page that returns learns of it', async 
   window.dispatchEvent(new Event('pagehide'))
   assert.deepEqual(await inputs(guest), [{ leave: 1, status: 1001 }])
   await closed(ws)
-  assert.deepEqual([events[1], events[2].code], ['error stream_lost', 1001])
+  assert.deepEqual([events.length, events[1].code], [2, 1001])
 })
 
 test('a WebSocket sends all kinds of data in order, and stays open while the page reconnects', async () => {
@@ -381,14 +439,31 @@ test('a WebSocket that is closed early, or refused, never opens', async () => {
   const early = session.webSocket('talk')
   const refused = session.webSocket('talk')
   const events = [record(early), record(refused)]
-  early.close()
   const guest = await admit()
+  early.close()
   await replyToOpen(guest)
   guest.send({ 4: { 1: 2, 3: 5, 4: codes.application_error, 5: 'full: no seat', 7: true } })
   await Promise.all([closed(early), closed(refused)])
   assert.deepEqual([events[0][0], events[0][1].code], ['error cancelled', 1006])
   assert.deepEqual(events[1], ['error application_error', { code: 1008, reason: 'no seat', wasClean: false }])
 })
+
+/** Resolves to all that the user of a WebSocket sees of its events. */
+async function observe(ws) {
+  const events = []
+  for (const type of ['open', 'message', 'error', 'close'])
+    ws.addEventListener(type, ({ data, wasClean }) => events.push({ type, data, wasClean }))
+  const { code, error } = await new Promise(resolve => ws.addEventListener('close', resolve))
+  return { events, code, error }
+}
+
+/** Connects a real WebSocket to a server with these options. */
+async function connectReal(t, options) {
+  const server = new WebSocketServer({ host: '127.0.0.1', port: 0, ...options })
+  t.after(() => server.close())
+  await once(server, 'listening')
+  return { server, real: new WebSocket(`ws://127.0.0.1:${server.address().port}`) }
+}
 
 for (const [frame, code, error] of [
   [output({ end: endOf(DONE) }), 1000],
@@ -398,14 +473,46 @@ for (const [frame, code, error] of [
   [output({ end: endOf(TOO_SLOW, 'stream_too_slow'), released: true }), 1013, 'stream_too_slow'],
   [bye('session_closed'), 1008, 'session_closed'],
   [bye('revoked'), 1008, 'revoked'],
+  [output({ first: 3, pieces: texts('after a hole') }), 1006, 'stream_lost'],
 ]) {
-  test(`a WebSocket closes with ${code} after its messages, at ${error ?? 'a clean end'}`, async () => {
-    const ws = session.webSocket('talk')
-    const events = record(ws)
+  test(`a WebSocket closes with ${code} like a real one, at ${error ?? 'a clean end'}`, async t => {
+    const { server, real } = await connectReal(t)
+    server.on('connection', (peer, { socket }) => {
+      peer.send('last')
+      if (code === 1006) socket.end('no frame')
+      else peer.close(code)
+    })
+    const want = await observe(real)
+    const observed = observe(session.webSocket('talk'))
     ;(await serve()).send(output({ first: 1, pieces: texts('last') }), frame)
-    await closed(ws)
-    const event = events.pop()
-    assert.deepEqual([event.code, event.wasClean], [code, !error])
-    assert.deepEqual(events, ['open', 'last', ...(error ? [`error ${error}`] : [])])
+    const got = await settled(observed)
+    assert.deepEqual([got.events, got.code, got.error?.code], [want.events, want.code, error])
   })
 }
+
+test('a WebSocket that is refused has the events of a real one', async t => {
+  const { real } = await connectReal(t, { verifyClient: () => false })
+  const want = await observe(real)
+  const observed = observe(session.webSocket('talk'))
+  ;(await accept(ATTACH)).end(bye('too_many'))
+  const got = await settled(observed)
+  assert.deepEqual([got.events, got.code], [want.events, want.code])
+})
+
+test('a WebSocket that the page closes has the events of a real one', async t => {
+  const closeEarly = ws => ws.close()
+  const closeWhenOpen = ws => ws.addEventListener('open', () => ws.close(4000))
+  for (const close of [closeEarly, closeWhenOpen]) {
+    const { real } = await connectReal(t)
+    const wanted = observe(real)
+    close(real)
+    const want = await wanted
+    const ws = session.webSocket('talk')
+    const observed = observe(ws)
+    close(ws)
+    if (close === closeWhenOpen)
+      (await serve()).send(output({ end: endOf(CANCELLED, 'cancelled', '', 4000), released: true }))
+    const got = await settled(observed)
+    assert.deepEqual([got.events, got.code], [want.events, want.code])
+  }
+})

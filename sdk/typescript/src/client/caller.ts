@@ -15,6 +15,8 @@ export interface Request extends Limit {
   payload: Uint8Array
   writes: boolean
   traceparent?: string
+  /** Is called whenever the request is sent. */
+  onsend?(): void
 }
 export interface Response {
   payload: Uint8Array
@@ -111,7 +113,8 @@ export class Caller extends Attachment {
   openStream(stream: StreamLink, request: Request): void {
     this.streams.add(stream)
     void stream.released.then(() => this.streams.delete(stream))
-    const id = this.request(request).then(response => toText(response.payload))
+    const reply = this.request({ ...request, signal: stream.withdrawn, onsend: () => stream.markOpenSent() })
+    const id = reply.then(response => toText(response.payload))
     stream.open(id, () => this.unfrozen)
   }
 
@@ -208,6 +211,7 @@ export class Caller extends Attachment {
       ack = this.#unanswered
     if (!outlet) return
     call.attempt++
+    call.onsend?.()
     if (call.isCancelled) return outlet.send('cancel', { seq, prev, ack })
     const waitedUs =
       outlet !== this.#reportsPauseOn && waitsSince !== undefined && Math.round((now() - waitsSince) * 1000)

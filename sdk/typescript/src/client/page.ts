@@ -48,6 +48,8 @@ export class Page {
   )
   /** The reasons to be a member, beside a presence: `attach`, each `join`, each stream, and each call or `attach` that is under way. */
   readonly #reasons = new Set<object>()
+  /** The streams that no guest has yet. */
+  readonly #newStreams = new Set<StreamLink>()
   #detaches = 0
   readonly #usedUntil = { guest: 0, reader: 0 }
 
@@ -101,13 +103,23 @@ export class Page {
     }
   }
 
-  /** Opens a stream with a call. The stream fails if there is no place for the page, because HTTP cannot carry it. */
+  /**
+   * Opens a stream with a call. That begins in a later turn of the event loop, so a stream that is closed at once sends nothing.
+   * The stream fails if there is no place for the page, because HTTP cannot carry it.
+   */
   openStream(stream: StreamLink, request: Request): void {
-    const guest = this.#caller('guest')
+    let guest: Caller | undefined
     this.#reasons.add(stream)
-    guest.openStream(stream, request)
+    this.#newStreams.add(stream)
+    after(0, () => {
+      this.#newStreams.delete(stream)
+      if (this.#login.ended) stream.drop(this.#login.ended.error)
+      if (stream.withdrawn.aborted) return
+      guest = this.#caller('guest')
+      guest.openStream(stream, request)
+    })
     void stream.released.then(() => {
-      const keepsGuest = this.#reasons.delete(stream) && guest.hasBeenLive && guest === this.#callers.guest
+      const keepsGuest = this.#reasons.delete(stream) && guest?.hasBeenLive && guest === this.#callers.guest
       if (keepsGuest) this.#usedUntil.guest = now() + idleMs
       this.#reconcileIn(0)
     })
@@ -143,6 +155,7 @@ export class Page {
 
   /** Moves what the page wants to another access. */
   use(access: Access, guest?: Caller): void {
+    for (const stream of this.#newStreams) stream.cancel(detachedEnd())
     this.#receiver?.end()
     this.#leave('guest')
     this.#leave('reader')
@@ -170,7 +183,7 @@ export class Page {
     this.#reasons.delete(attached)
     this.#usedUntil.guest = this.#usedUntil.reader = 0
     this.clearPresence()
-    for (const stream of this.#callers.guest?.streams ?? []) {
+    for (const stream of [...this.#newStreams, ...(this.#callers.guest?.streams ?? [])]) {
       stream.cancel(detachedEnd())
       this.#reasons.delete(stream)
     }
@@ -386,6 +399,7 @@ export class Page {
   readonly #logOut = async (): Promise<void> => {
     const { error } = this.#login.ended!
     this.#stopTimer()
+    for (const stream of this.#newStreams) stream.drop(error)
     this.#sender.clearPresence()
     this.#sender.dropUnsent()
     await Promise.all(

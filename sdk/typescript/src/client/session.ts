@@ -479,8 +479,7 @@ export class Session<T extends AnyType = AnyType> {
     const payload = encodeJSON(argument)
     const stream = new StreamLink(this.#shared.login, options.signal)
     try {
-      // An abort lets the call go on, because the page needs the stream's id to close it.
-      page.openStream(stream, { ...this.#pageRequest(true, method, payload, options), signal: undefined })
+      page.openStream(stream, this.#pageRequest(true, method, payload, options))
     } catch (error) {
       stream.drop(error)
     }

@@ -12,9 +12,8 @@ const absenceMs = 60_000
 /** The close code of a WebSocket whose page is left. */
 const goingAway = 1001
 
-/** The values of StreamEnd.Reason that are no failure. */
-export const done = 0,
-  cancelled = 2
+/** A value of StreamEnd.Reason. */
+const cancelled = 2
 
 /** How a stream has ended. */
 export interface StreamEnd {
@@ -33,6 +32,8 @@ export const detachedEnd = (): StreamEnd => ({
   reason: cancelled,
 })
 
+const closedError = () => new BatonError('cancelled', 'the page has closed the stream')
+
 /** Keeps one stream going over the channels of an attachment, until the session has released it. */
 export class StreamLink {
   id: string | undefined
@@ -41,6 +42,8 @@ export class StreamLink {
   readonly input = new StreamInput((number, message) => this.#isLeaving || this.#transmit({ number, message }))
   readonly #output = new StreamOutput()
   readonly #readers: (() => void)[] = []
+  readonly #withdrawal = new AbortController()
+  #isOpenSent = false
   #getChannel: (() => Channel | undefined) | undefined
   #messageCount = 0
   #hasInputEnded = false
@@ -74,6 +77,16 @@ export class StreamLink {
     return !this.input.isEmpty || this.#isLeaving
   }
 
+  /** Aborts if the page leaves the stream before the call that opens it is sent. Nothing is sent then. */
+  get withdrawn(): AbortSignal {
+    return this.#withdrawal.signal
+  }
+
+  /** Is called when the call that opens the stream is sent. From then on, the page needs the stream's id to leave it. */
+  markOpenSent(): void {
+    this.#isOpenSent = true
+  }
+
   /** Begins the stream when the call that opens it returns its id. `getChannel` returns the channel to an owner that serves. */
   open(id: Promise<string | undefined>, getChannel: () => Channel | undefined): void {
     this.#getChannel = getChannel
@@ -83,7 +96,7 @@ export class StreamLink {
         this.#resolveOpened()
         this.follow()
       },
-      error => this.drop(error),
+      error => this.withdrawn.aborted || this.drop(error),
     )
   }
 
@@ -138,7 +151,7 @@ export class StreamLink {
   checkEnd(): void {
     const { error } = this.end!
     if (error !== undefined) throw error
-    if (this.#output.hasDiscarded) throw new BatonError('cancelled', 'the page has closed the stream')
+    if (this.#output.hasDiscarded) throw closedError()
   }
 
   /** Leaves the stream after the queued messages, and resolves to whether they are all known to have taken effect. */
@@ -146,6 +159,7 @@ export class StreamLink {
     this.#farewell ??= { status, text }
     this.#output.discard()
     this.#proceed()
+    if (this.withdrawn.aborted) this.cancel({ error: closedError(), reason: cancelled })
     if (!(await waitAtMost(absenceMs, this.released)))
       this.cancel({ error: new BatonError('deadline_exceeded', `the stream has not closed within ${absenceMs} ms`) })
     return this.input.taken >= this.#messageCount
@@ -180,6 +194,10 @@ export class StreamLink {
   #leave(): void {
     if (this.#isLeaving) return
     this.#isLeaving = true
+    if (!this.#isOpenSent) {
+      this.#withdrawal.abort()
+      return this.#release()
+    }
     this.#transmit()
     void waitAtMost(absenceMs, this.released).then(() => this.#release())
   }

@@ -1,6 +1,6 @@
 import { toBytes, toText } from './bytes.js'
 import { BatonError, endCodes, hasCode, refusalCodes } from './errors.js'
-import { cancelled, done, type StreamEnd, type StreamLink } from './stream-link.js'
+import { type StreamEnd, type StreamLink } from './stream-link.js'
 import { binary, inputBytesMax, text } from './stream-pieces.js'
 import { copyBytes, isBinary } from './values.js'
 
@@ -102,10 +102,12 @@ export class StreamWebSocket extends EventTarget {
         port2.postMessage(0)
       })
     let end: StreamEnd | undefined
+    let hasOpened = false
     try {
       await link.opened
       if (this.#readyState === connecting) {
         this.#readyState = open
+        hasOpened = true
         this.dispatchEvent(new Event('open'))
       }
       for (let message; await nextTask(), (message = await link.read());) {
@@ -120,22 +122,19 @@ export class StreamWebSocket extends EventTarget {
     }
     await nextTask()
     port1.close()
-    this.#dispatchEnd(end ?? link.end!)
+    this.#dispatchEnd(end ?? link.end!, hasOpened)
   }
 
-  #dispatchEnd({ error, reason, status, text }: StreamEnd): void {
-    const wasClean = reason === done || reason === cancelled
+  // A WebSocket fails only if it never opens, or ends without a close frame. A close with any other code is clean.
+  #dispatchEnd({ error, reason, status, text }: StreamEnd, hasOpened: boolean): void {
     const otherCode = hasCode(error, ...endCodes, ...refusalCodes) ? policyViolation : abnormalClosure
-    const fields = {
-      code: status || closeCodes[reason ?? -1] || otherCode,
-      reason: text ?? (error as Error)?.message,
-      wasClean,
-    }
+    const code = (hasOpened && (status || closeCodes[reason ?? -1])) || otherCode
+    const wasClean = hasOpened && code !== abnormalClosure
+    const fields = { code, reason: text ?? (error as Error)?.message, wasClean }
     this.#readyState = closed
     if (!wasClean) this.dispatchEvent(Object.assign(new Event('error'), { error }))
     // Node.js has no CloseEvent before version 23.
-    this.dispatchEvent(
-      globalThis.CloseEvent ? new CloseEvent('close', fields) : Object.assign(new Event('close'), fields),
-    )
+    const event = globalThis.CloseEvent ? new CloseEvent('close', fields) : Object.assign(new Event('close'), fields)
+    this.dispatchEvent(Object.assign(event, { error }))
   }
 }
