@@ -202,7 +202,8 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
   tick?: { hz: number; run: (live: Live<D>) => unknown }
   /**
    * Copies the memory into the state. It runs before a planned move, before the app leaves, and before the last member's `onLeave`.
-   * In a session without members, it runs at the end of each handler that has used `tx.memory`.
+   * In a session without members, it runs at the end of each handler that has used `tx.memory`. It also runs in each commit
+   * that carries the output of a stream with `inMemory`.
    */
   saveMemory?: (tx: Tx<S, C, D>) => unknown
   /** Releases what a memory holds, such as timers and native objects. It runs once for each result of `memory`, when the app drops it. */
@@ -328,7 +329,7 @@ export class SessionType<T extends Types = Types> {
     this.queries = indexHandlers('query', definition.queries)
     this.alarms = indexHandlers('alarm', definition.alarms)
     this.tasks = indexHandlers('task', definition.tasks)
-    this.streams = indexStreams(definition.streams, definition.memory !== undefined)
+    this.streams = indexStreams(definition.streams, definition)
     for (const name of hookNames) {
       if (definition[name] !== undefined && typeof definition[name] !== 'function')
         throw new TypeError(`${name} is not a function`)

@@ -44,12 +44,13 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
 
 // The node's default for `end` would close a stream ahead of the messages in its socket's queue.
 function describeStream({ end, inMemory }: StreamDefinition): object {
-  return end || inMemory ? { on_end: true } : {}
+  if (inMemory) return { on_end: true, in_memory: true }
+  return end ? { on_end: true } : {}
 }
 
 /** Reports whether the memory may hold what cannot be built again from the state. */
-function hasLiveMemory({ saveMemory, tick, signalHandlers, streams }: SessionType): boolean {
-  return Boolean(saveMemory || tick || signalHandlers.size > 0 || [...streams.values()].some(stream => stream.inMemory))
+function hasLiveMemory({ saveMemory, tick, signalHandlers }: SessionType): boolean {
+  return Boolean(saveMemory || tick || signalHandlers.size > 0)
 }
 
 /** Lists the signals that members may send. */

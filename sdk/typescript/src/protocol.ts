@@ -31,6 +31,8 @@ export interface StreamEntry {
   sent?: number
   /** The bytes that the session holds for the client. */
   backlog?: number
+  /** The stream had `inMemory` when it opened. The run that opens it lacks this field. */
+  in_memory?: boolean
   end?: StreamEnd
 }
 

@@ -159,7 +159,8 @@ export class Room {
     })
   }
 
-  // A run of the kind load has no handler, so it only commits what the sockets have queued. One is under way at a time.
+  // A run of the kind load has no handler, so it only saves the memory, and commits what the sockets have queued.
+  // One is under way at a time.
   #scheduleCommit(): void {
     if (this.#isStopped || this.#isCommittingSockets || this.#socketTimer?.delayMs === 0) return
     const wantedMs = this.memory.sockets?.delayMs

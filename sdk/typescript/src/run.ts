@@ -102,9 +102,11 @@ function runOnState(
     const tx = new Transaction(type, run, draft, effects, cancellation, edits, memory, streams)
     value = invoke(type, run, tx, streams)
     if (memory && type.saveMemory)
-      value = andThen(value, reply =>
-        memory.needsSave && !effects.close ? andThen(type.saveMemory!(tx), () => reply) : reply,
-      )
+      value = andThen(value, reply => {
+        const hasOutput = streams?.selectOutput()
+        const mustSave = hasOutput || run.kind === 'save' || (memory.needsSave && !effects.close)
+        return mustSave ? andThen(type.saveMemory!(tx), () => reply) : reply
+      })
   } catch (thrown) {
     return fail(thrown)
   }
@@ -141,9 +143,8 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>, streams: Run
     case 'migrate':
       return andThen(type.migrate?.(tx, input as number), result => checkMigrated(tx.state, result))
     case 'load':
-      return undefined
     case 'save':
-      return dropReply(type.saveMemory?.(tx))
+      return undefined // these runs only build or save the memory
     case 'stream_open':
     case 'stream_message':
     case 'stream_end':

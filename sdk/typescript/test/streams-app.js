@@ -85,6 +85,7 @@ const board = defineSession({
   ...logins,
   state: { ends: [] },
   memory: () => new Library(),
+  saveMemory() {},
   freeMemory: library => library.sockets.forEach(socket => socket.close()),
   streams: {
     sync: {

@@ -108,6 +108,8 @@ test('a definition is checked', () => {
   ]) {
     assert.throws(() => defineSession({ streams: { talk } }), problem)
   }
+  const unsaved = { memory: () => ({}), streams: { talk: { inMemory: true } } }
+  assert.throws(() => defineSession(unsaved), /needs saveMemory.*empty function/)
 })
 
 test('a broadcast carries each payload once', async t => {
@@ -241,7 +243,9 @@ class SocketNode {
   static async start(t, more, options) {
     const node = new SocketNode()
     const type = defineSession({
+      state: { saves: 0, edits: [] },
       memory: () => (node.sockets = new Map()),
+      saveMemory() {},
       streams: {
         talk: {
           inMemory: true,
@@ -268,7 +272,7 @@ class SocketNode {
     while ((result = await this.peer.receive()).type === 'call') this.hasCall = true
     if (result.error || isDropped) return result
     if (result.advance) this.version = next
-    if (kind === 'stream_open') this.open.set(fields.stream.id, fields.stream)
+    if (kind === 'stream_open') this.open.set(fields.stream.id, { ...fields.stream, in_memory: true })
     for (const operation of result.streams ?? []) {
       const { id, op, same, part } = operation
       assert.ok(this.open.has(id))
@@ -315,6 +319,7 @@ test('a socket has one queue, which commits with the handler or through the room
   const node = await SocketNode.start(t)
   const socket = node.sockets.get('a')
   assert.equal(node.peer.hello.types.s.memory, 'live')
+  assert.deepEqual(node.peer.hello.types.s.streams, { talk: { on_end: true, in_memory: true } })
   const { streams } = await node.act(tx => {
     socket.send('one')
     tx.stream('a').send({ n: 2 })
@@ -380,9 +385,6 @@ test('the streams of a memory that is dropped close as lost, although nothing el
         socket.send('of a failed handler')
         throw new AppError('no')
       }),
-    'a write of another app': async node => {
-      node.peer.send({ type: 'update', id: 1e6, version: (node.version = 'elsewhere') })
-    },
   }
   for (const [name, fault] of Object.entries(faults)) {
     const node = await SocketNode.start(t)
@@ -395,15 +397,104 @@ test('the streams of a memory that is dropped close as lost, although nothing el
   }
 })
 
+test('streams close if the state has an unknown version, although nothing else happens', async t => {
+  const node = await SocketNode.start(t)
+  node.peer.send({ type: 'update', id: 1e6, version: (node.version = 'elsewhere') })
+  assert.deepEqual((await node.serveCall()).streams, [lost('a'), lost('b')])
+  assert.equal(node.sockets.get('a').readyState, 3)
+})
+
+test('each run that commits the output of a socket saves the memory once', async t => {
+  let saves = 0
+  const node = await SocketNode.start(t, { saveMemory: tx => void (tx.state.saves = ++saves) })
+  const send = () => node.sockets.get('a').send('ack')
+  const runs = {
+    hook() {
+      node.action = (tx, s) => s.socket.send('ack')
+      return node.run('stream_message', 'talk', { stream: node.open.get('a') })
+    },
+    call: () => node.act(tx => tx.memory.get('a').send('ack')),
+    room: () => (send(), node.serveCall()),
+    save: () => (send(), node.run('save', 'saveMemory')),
+  }
+  for (const [name, run] of Object.entries(runs)) {
+    saves = 0
+    const { put, streams } = await run()
+    assert.deepEqual([put, streams], [{ saves: 1 }, [{ op: 'send', id: 'a', text: 'ack' }]], name)
+  }
+  assert.equal((await node.act(tx => void tx.memory)).put, undefined, 'a run without output saves nothing')
+  node.open.get('a').backlog = 2 << 20
+  assert.equal((await runs.call()).put, undefined, 'nor does one whose output is held back')
+})
+
+test('what a socket queues during a save waits for the next save', async t => {
+  const edits = []
+  const edit = text => {
+    edits.push(text)
+    node.sockets.get('a').send(text)
+  }
+  const node = await SocketNode.start(t, {
+    async saveMemory(tx) {
+      tx.state.edits = [...edits]
+      await null
+      if (edits.length > 1) return
+      edit('second')
+      for (const socket of node.sockets.values()) socket.close()
+    },
+  })
+  edit('first')
+  assert.deepEqual([(await node.serveCall()).put.edits, node.messagesOf('a')], [['first'], ['first']])
+  assert.equal(node.open.size, 2)
+  assert.deepEqual([(await node.serveCall()).put.edits, node.messagesOf('a')], [edits, ['first', 'second']])
+  assert.equal(node.open.size, 0)
+})
+
+test('a save that fails commits no output, and closes the streams as lost', async t => {
+  for (const saveMemory of [() => assert.fail('full'), async () => assert.fail('full')]) {
+    const node = await SocketNode.start(t, { saveMemory })
+    node.sockets.get('a').send('ack')
+    assert.ok((await node.serveCall()).error)
+    await node.serveCall()
+    assert.deepEqual([node.open.size, node.messagesOf('a')], [0, []])
+    assert.equal(node.committed.get('a')[0].lost, true)
+  }
+})
+
+test('output commits even if each save fills its result', async t => {
+  const saveMemory = tx => Array.from({ length: 2000 }, () => tx.notes.append(0))
+  const node = await SocketNode.start(t, { collections: { notes: list() }, saveMemory })
+  node.sockets.get('a').send('ack')
+  await node.serveCall()
+  assert.deepEqual(node.messagesOf('a'), ['ack'])
+})
+
+test('a stream that has gained or lost inMemory closes as lost, and only its close hook runs', async t => {
+  const never = () => assert.fail('the hook has run')
+  const talk = { message: never, end: never, close: (tx, s) => tx.push('closed', s.socket.readyState) }
+  const streams = [{ ...lost('a'), text: "the stream's definition has changed" }]
+  for (const [stream, definition] of [
+    [entry('a', { in_memory: true }), { streams: { talk } }],
+    [entry('a'), { memory: () => ({}), saveMemory() {}, streams: { talk: { ...talk, inMemory: true } } }],
+  ]) {
+    const { peer } = await connectApp(t, defineSession(definition))
+    for (const kind of ['message', 'end']) assert.deepEqual(await hook(peer, kind, null, { stream }), { streams })
+    const closed = await hook(peer, 'close', null, { stream: { ...stream, end: { reason: 'lost' } } })
+    assert.equal(closed.pushes[0].value, 3)
+  }
+  const act = await connectActor(t, { streams: {} })
+  const result = await act(tx => tx.streams.length, [entry('a', { in_memory: true })])
+  assert.deepEqual([result.reply, result.streams], [0, streams])
+})
+
 test('a message for a socket that the memory lacks does not reach the hook', async t => {
   const node = await SocketNode.start(t)
   node.action = () => assert.fail('the hook has run')
-  const { streams } = await node.run('stream_message', 'talk', { stream: entry('a'), epoch: '2' })
+  const { streams } = await node.run('stream_message', 'talk', { stream: node.open.get('a'), epoch: '2' })
   assert.deepEqual(streams, [lost('a'), lost('b')])
 })
 
 test('streams close if the room cannot tell whether their output was committed', async t => {
-  const node = await SocketNode.start(t, { saveMemory() {} })
+  const node = await SocketNode.start(t)
   const { sockets } = node
   await node.act(tx => tx.stream('a').send('perhaps dropped'), true)
   node.version = 'renamed'
@@ -413,7 +504,7 @@ test('streams close if the room cannot tell whether their output was committed',
 })
 
 test('a stream closes as lost if its clean end may have been dropped', async t => {
-  const node = await SocketNode.start(t, { saveMemory() {} })
+  const node = await SocketNode.start(t)
   await node.act(tx => tx.stream('a').close(), true)
   node.version = 'renamed'
   assert.deepEqual((await node.act(() => {})).streams, [lost('a')])

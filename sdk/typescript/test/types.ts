@@ -356,6 +356,7 @@ expectType<number>()(usePresence(boardHandle)[0]!.value.x)
 const talks = defineSession({
   state: { billed: 0 },
   memory: () => new Set<StreamSocket>(),
+  saveMemory() {},
   inputs: { write: shape<string>() },
   streams: {
     talk: {

@@ -13,7 +13,10 @@ export interface StreamOptions {
   outgoing?: Schema<any, any>
   /** The `shape` of `s.data`. Nothing checks it at run time. */
   data?: Schema<any, any>
-  /** Gives the stream a `socket` that the session's memory can keep. The stream closes as `lost` when that memory is dropped. */
+  /**
+   * Gives the stream a `socket` that the session's memory can keep. What it sends commits only together with a run of `saveMemory`,
+   * which the type must have. The stream closes as `lost` when the memory is dropped.
+   */
   inMemory?: true
 }
 
@@ -74,15 +77,20 @@ const schemaNames = ['argument', 'incoming', 'outgoing', 'data']
 /** Checks the field `streams`. It throws a TypeError for an invalid name or part. */
 export function indexStreams(
   streams: Record<string, StreamDefinition> = {},
-  hasMemory: boolean,
+  { memory, saveMemory }: { memory?: unknown; saveMemory?: unknown },
 ): Map<string, StreamDefinition> {
   for (const [name, definition] of Object.entries(streams)) {
     checkName('stream', name)
     if (typeof definition !== 'object' || definition === null)
       throw new TypeError(`the stream "${name}" is not an object with the hooks ${hookNames.join(', ')}`)
     for (const [part, value] of Object.entries(definition)) if (value !== undefined) checkPart(name, part, value)
-    if (definition.inMemory && !hasMemory)
+    if (definition.inMemory && !memory)
       throw new TypeError(`the stream "${name}" has inMemory, so the session type needs memory`)
+    if (definition.inMemory && !saveMemory)
+      throw new TypeError(
+        `the stream "${name}" has inMemory, so the session type needs saveMemory: otherwise a socket could acknowledge an edit ` +
+          'that is not stored. For a library without state, pass an empty function',
+      )
   }
   return new Map(Object.entries(streams))
 }

@@ -10,13 +10,20 @@ import { InvalidValueError } from '../refusals.js'
 import type { Draft } from '../state.js'
 import { cleanClosing, type Closing, failedClosing, Operations } from './operations.js'
 import { toPayload } from './payload.js'
-import { closed, memoryLost, open, type Socket } from './socket.js'
-import type { Size } from './sockets.js'
+import { closed, definitionChanged, memoryLost, open, type Socket } from './socket.js'
+import { drain, type Output, type Size } from './sockets.js'
 import type { HasSocket, Postponable, Stream, StreamSocket } from './types.js'
 
-/** Reports whether a stream's messages go through a socket in the session's memory. */
+/**
+ * Reports whether a stream needs a socket in the session's memory: because it had `inMemory` when it opened, or has it now. If only
+ * one of the two holds, another version of the app has opened the stream. It then has no socket here, and closes as lost.
+ */
 export function isInMemory(type: SessionType, stream: StreamEntry): boolean {
-  return type.streams.get(stream.name)?.inMemory === true
+  return Boolean(stream.in_memory || type.streams.get(stream.name)?.inMemory)
+}
+
+function lossOf(type: SessionType, stream: StreamEntry): Closing {
+  return stream.in_memory && type.streams.get(stream.name)?.inMemory ? memoryLost : definitionChanged
 }
 
 /** Gives a handler its streams, and collects their operations. */
@@ -26,6 +33,7 @@ export class RunStreams {
   isPostponed = false
   readonly #open = new Map<string, StreamEntry>()
   readonly #handles = new Map<string, StreamHandle>()
+  #outputs: Output[] = []
 
   /** Closes the streams whose socket is gone. `memory` is undefined if the run has none. */
   constructor(
@@ -41,7 +49,8 @@ export class RunStreams {
     for (const entry of this.#open.values()) {
       // The socket of an open stream is closed only if the node has dropped the result that had its end.
       const hasSocket = (sockets?.get(entry.id)?.readyState ?? closed) !== closed
-      if (isInMemory(type, entry) && !hasSocket && !this.#opens(entry)) this.operations.close(entry.id, memoryLost)
+      if (isInMemory(type, entry) && !hasSocket && !this.#opens(entry))
+        this.operations.close(entry.id, lossOf(type, entry))
     }
   }
 
@@ -96,19 +105,29 @@ export class RunStreams {
     if (this.isPostponed) throw new InvalidValueError('the memory cannot change after later: return from the hook')
   }
 
+  /**
+   * Is called after the handler. It selects the output of the sockets that the run may commit, and reports whether there is any.
+   * If so, the caller must then save the memory.
+   */
+  selectOutput(): boolean {
+    const { memory, run } = this
+    // A handler that has left the memory alone takes no parts. Otherwise a refusal of its result would cost the memory.
+    if (!memory?.sockets || !(memory.isChanged || run.kind === 'load' || run.kind === 'save')) return false
+    this.#outputs = memory.sockets.select(this.#open)
+    if (this.#outputs.length === 0) return false
+    memory.change() // so a save that fails closes the streams
+    return true
+  }
+
   /** Returns the operations of a handler that has succeeded. `measure` returns the size of the rest of its result. */
   finish(measure: () => Size): string[] {
     const { memory, run } = this
     for (const [id, handle] of this.#handles) if (this.#open.has(id)) handle.saveData()
     if (run.kind === 'stream_open') this.takeSocket(run.stream!)
-    const sockets = memory?.sockets
-    if (run.stream?.end) sockets?.delete(run.stream.id)
-    // A handler that has left the memory alone takes no parts. Otherwise a refusal of its result would cost the memory.
-    if (sockets?.delayMs !== undefined && (memory!.isChanged || run.kind === 'load' || run.kind === 'save')) {
-      const before = this.operations.count
-      sockets.drain(this.#open, this.operations, measure())
-      if (this.operations.count > before) memory!.change()
-    }
+    if (run.stream?.end) memory?.sockets?.delete(run.stream.id)
+    // If each save filled its result, the room's runs would otherwise repeat for ever.
+    const mustSend = run.kind === 'load'
+    if (this.#outputs.length > 0) drain(this.#outputs, this.operations, measure(), mustSend)
     return this.operations.encode()
   }
 

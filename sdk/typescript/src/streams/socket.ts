@@ -19,6 +19,8 @@ export const closed = 3
 
 /** The end of a stream whose memory is gone. The status asks a WebSocket's user to reconnect. */
 export const memoryLost: Closing = { lost: true, status: 1012, text: "the session's memory was built again" }
+/** The end of a stream whose definition has gained or lost `inMemory` since it opened. */
+export const definitionChanged: Closing = { lost: true, status: 1012, text: "the stream's definition has changed" }
 
 /** A queued message, or a part of one. */
 export interface Part {
@@ -72,7 +74,11 @@ export class Socket implements StreamSocket {
 
   /** The size with which the queue counts against its limits. */
   get cost(): number {
-    return this.#bytes + partOverheadBytes * (this.#parts.length - this.#first)
+    return this.#bytes + partOverheadBytes * this.partCount
+  }
+
+  get partCount(): number {
+    return this.#parts.length - this.#first
   }
 
   get nextPart(): Part | undefined {

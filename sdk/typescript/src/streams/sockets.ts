@@ -1,14 +1,16 @@
 // The sockets of a memory: streams on which a library sends outside handlers.
 //
-// What a library sends reflects the memory, so it must not reach the client unless the memory lasts, or the stream closes. Three
+// What a library sends reflects the memory, so it must not reach the client unless the memory lasts, or the stream closes. Four
 // rules ensure that:
 //
 // 1. Only a run that succeeds takes parts from the queues, and that counts as a change of the memory. If the node drops the result,
 //    the memory is discarded like after any other change, and its sockets with it.
 // 2. Each run closes the streams whose socket the memory lacks as lost, in the same commit as its own effects.
 // 3. The room requests a run whenever a queue has output, or the memory is discarded.
+// 4. A run that takes parts calls saveMemory, and takes only those that were queued before that call began. So the commit that
+//    carries an acknowledgement also stores the edit, however late the library has applied it.
 import type { StreamEntry } from '../protocol.js'
-import { maxExpandedBytes, type Operations } from './operations.js'
+import { type Closing, maxExpandedBytes, type Operations } from './operations.js'
 import { encodePayload } from './payload.js'
 import { memoryLost, type QueueBudget, Socket } from './socket.js'
 
@@ -16,6 +18,17 @@ import { memoryLost, type QueueBudget, Socket } from './socket.js'
 export interface Size {
   bytes: number
   items: number
+}
+
+/** The front of a socket's queue that a run may take. */
+export interface Output {
+  readonly id: string
+  readonly socket: Socket
+  /** The parts and the end that were queued when the output was selected. */
+  readonly partCount: number
+  readonly closing: Closing | undefined
+  /** The stream's share of the run. */
+  readonly maxBytes: number
 }
 
 /** A run takes parts until its result has this size. That leaves a margin below a handler's 3 MiB and 4,096 items. */
@@ -92,23 +105,22 @@ export class Sockets {
     this.#all.clear()
   }
 
-  /** Moves what fits from the queues into a run's operations. `used` is the size of the rest of the run's result. */
-  drain(openStreams: ReadonlyMap<string, StreamEntry>, operations: Operations, used: Size): void {
-    const free = { bytes: fullResult.bytes - used.bytes, items: fullResult.items - used.items }
+  /** Returns what the queues have now for the clients that are not behind. The other sockets are held back. */
+  select(openStreams: ReadonlyMap<string, StreamEntry>): Output[] {
     const high = Math.min(backlogHigh, sessionBacklogHigh / openStreams.size)
-    // Short queues go first, so that one long message delays no other stream.
-    for (const [id, socket] of [...this.#all].sort(([, a], [, b]) => a.cost - b.cost)) {
+    const outputs: Output[] = []
+    for (const [id, socket] of this.#all) {
+      const { partCount, closing } = socket
       const backlog = openStreams.get(id)?.backlog ?? 0
-      if (socket.nextPart && backlog > high) {
+      if (partCount > 0 && backlog > high) {
         this.#held.set(socket, Math.min(2 * (this.#held.get(socket) ?? 0) || minDelayMs, maxDelayMs))
         continue
       }
       this.#held.delete(socket)
-      moveParts(id, socket, operations, high, free)
-      if (socket.nextPart || !socket.closing) continue
-      operations.close(id, socket.closing)
-      socket.markClosed()
+      if (partCount > 0 || closing) outputs.push({ id, socket, partCount, closing, maxBytes: high })
     }
+    // Short queues go first, so that one long message delays no other stream.
+    return outputs.sort((a, b) => a.socket.cost - b.socket.cost)
   }
 
   #markClosed(socket: Socket): void {
@@ -117,17 +129,34 @@ export class Sockets {
   }
 }
 
-/** Moves parts of about `shareBytes`, as long as the run's operations fit into `free`. */
-function moveParts(id: string, socket: Socket, operations: Operations, shareBytes: number, free: Size): void {
-  for (let moved = 0; socket.nextPart && moved < shareBytes; socket.shift()) {
+/**
+ * Moves what fits of the outputs into a run's operations. `used` is the size of the rest of the run's result. With `mustSend`, the
+ * first part fits in any case.
+ */
+export function drain(outputs: Output[], operations: Operations, used: Size, mustSend: boolean): void {
+  const free = { bytes: fullResult.bytes - used.bytes, items: fullResult.items - used.items }
+  for (const output of outputs) {
+    const { id, socket, closing } = output
+    moveParts(output, operations, free, mustSend)
+    if (socket.nextPart || !closing || closing !== socket.closing) continue
+    operations.close(id, closing)
+    socket.markClosed()
+  }
+}
+
+/** Moves parts of about `maxBytes`, as long as the run's operations fit into `free`. */
+function moveParts(output: Output, operations: Operations, free: Size, mustSend: boolean): void {
+  const { id, socket, partCount, maxBytes } = output
+  for (let i = 0, moved = 0; i < partCount && socket.nextPart && moved < maxBytes; i++) {
     const { payload, part } = socket.nextPart
     const encodedBytes = operations.has(payload) ? 0 : Buffer.byteLength(encodePayload(payload))
     const fits =
       operations.sends < free.items &&
       operations.encodedBytes + encodedBytes <= free.bytes &&
       operations.expandedBytes + payload.bytes <= maxExpandedBytes / 2
-    if (!fits) return
+    if (!fits && !(mustSend && operations.sends === 0)) return
     operations.send(id, payload, part)
+    socket.shift()
     moved += payload.bytes + partOverheadBytes
   }
 }
