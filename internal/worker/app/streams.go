@@ -37,13 +37,14 @@ type streamEnd struct {
 
 func describeStream(s handler.StreamInfo) *streamInfo {
 	info := &streamInfo{
-		ID:      s.ID,
-		Name:    s.Name,
-		Member:  s.Client.MemberID(),
-		Tab:     s.Client.ID,
-		Data:    s.Data,
-		Sent:    s.Sent,
-		Backlog: s.Backlog, InMemory: s.InMemory,
+		ID:       s.ID,
+		Name:     s.Name,
+		Member:   s.Client.MemberID(),
+		Tab:      s.Client.ID,
+		Data:     s.Data,
+		Sent:     s.Sent,
+		Backlog:  s.Backlog,
+		InMemory: s.InMemory,
 	}
 	if s.End == nil {
 		return info

@@ -20,8 +20,8 @@ const piece = (format, payload) => Buffer.concat([Buffer.from([format]), Buffer.
 const texts = (...payloads) => payloads.map(payload => piece(TEXT, payload))
 const endOf = (reason, code = 'ok', message = '', status = 0) => ({ 1: reason, 2: codes[code], 3: message, 4: status })
 const cancelled = { end: endOf(CANCELLED, 'cancelled'), released: true }
-const output = ({ id = 'id1', taken, first, pieces, end, released }) => ({
-  24: { 1: id, 2: taken, 3: first, 4: pieces, 5: end, 6: released },
+const output = ({ id = 'id1', taken, first, pieces, end, released, ackWanted }) => ({
+  24: { 1: id, 2: taken, 3: first, 4: pieces, 5: end, 6: released, 7: ackWanted },
 })
 
 const window = new EventTarget()
@@ -202,6 +202,35 @@ test('send waits while the window is full, and fails with the error of the strea
   assert.equal(outcomes[5], 'rude')
   assert.deepEqual(await readAll(stream), ['a', 'application_error'])
   assert.equal(await settled(stream.close()), false)
+})
+
+test('a stream has at most 256 messages on their way', async () => {
+  const stream = session.stream('talk')
+  const guest = await serve()
+  for (let i = 0; i < 258; i++) stream.send('a').catch(() => {})
+  assert.equal((await numbers(guest)).length, 256)
+  guest.send(output({ taken: 1 }))
+  assert.deepEqual(await numbers(guest), [257])
+})
+
+test('a session that lacks space learns at once which pieces have arrived', async () => {
+  session.stream('talk')
+  const guest = await serve()
+  guest.send(output({ first: 1, pieces: texts('a') }))
+  assert.deepEqual(await inputs(guest), [])
+  guest.send(output({ ackWanted: true }), output({ ackWanted: true }))
+  assert.deepEqual(await inputs(guest), [{ received: 1 }])
+})
+
+test('a stream that opens after its timeout is left', async () => {
+  session.stream('talk')
+  const guest = await serve()
+  const late = session.stream('talk', undefined, { timeoutMs: 100 })
+  const request = await guest.receive(REQUEST)
+  await assert.rejects(settled(late.opened), { code: 'deadline_exceeded' })
+  guest.frames.length = 0
+  guest.send({ 4: { 1: request[1], 3: 5, 6: 'id2', 7: true } })
+  assert.deepEqual(await inputs(guest), [{ leave: 1 }])
 })
 
 test('a stream that nobody reads is acknowledged and paused, and holds up no other', async () => {

@@ -17,6 +17,8 @@ export interface Request extends Limit {
   traceparent?: string
   /** Is called whenever the request is sent. */
   onsend?(): void
+  /** Is called with the reply if the request succeeds after its caller has given up. */
+  onlate?(payload: Uint8Array): void
 }
 export interface Response {
   payload: Uint8Array
@@ -37,6 +39,7 @@ interface Call extends Request {
   refusals: number
   refusal?: BatonError
   isCancelled?: boolean
+  isGivenUp?: boolean
   resolve(response: Response): void
   reject(error: unknown): void
 }
@@ -113,7 +116,12 @@ export class Caller extends Attachment {
   openStream(stream: StreamLink, request: Request): void {
     this.streams.add(stream)
     void stream.released.then(() => this.streams.delete(stream))
-    const reply = this.request({ ...request, signal: stream.withdrawn, onsend: () => stream.markOpenSent() })
+    const reply = this.request({
+      ...request,
+      signal: stream.withdrawn,
+      onsend: () => stream.markOpenSent(),
+      onlate: id => this.outlet?.send('streamInput', { stream: toText(id), leave: true }),
+    })
     const id = reply.then(response => toText(response.payload))
     stream.open(id, () => this.unfrozen)
   }
@@ -240,6 +248,7 @@ export class Caller extends Attachment {
 
   /** A write that has a number must still be settled, because later writes name it. */
   #giveUp(call: Call, error: unknown): void {
+    call.isGivenUp = true
     call.reject(error)
     if (this.#sent.get(call.seq) !== call) {
       this.#queue = this.#queue.filter(other => other !== call)
@@ -287,6 +296,7 @@ export class Caller extends Attachment {
     if (!call) return
     this.epoch = frame.epoch
     if (frame.code === 0) {
+      if (call.isGivenUp) call.onlate?.(frame.payload)
       call.resolve({
         payload: frame.payload,
         lastPush: this.attached!.lastPush.replace(/^\d+/, String(frame.lastPush)),

@@ -207,6 +207,7 @@ const serverFrames = {
     pieces: m.list(4),
     end: m.messages(5).map(streamEnd)[0],
     released: m.number(6) > 0,
+    ackWanted: m.number(7) > 0,
   }),
   30: () => ({ kind: 'ackWanted' as const }),
 }

@@ -106,7 +106,7 @@ export class StreamLink {
     this.input.resend()
   }
 
-  receive({ taken, first, pieces, end, released }: Frame<'streamOutput'>): void {
+  receive({ taken, first, pieces, end, released, ackWanted }: Frame<'streamOutput'>): void {
     this.input.acknowledge(taken)
     try {
       if (!this.end) this.#output.add(first, pieces)
@@ -114,6 +114,7 @@ export class StreamLink {
       this.cancel({ error })
     }
     if (released) this.#release()
+    if (ackWanted && this.#output.hasUnacknowledged) this.#transmit()
     if (end) {
       const error = end.code ? errorOf(end) : undefined
       this.cancel({ error, reason: end.reason, status: end.status, text: error?.message ?? end.message })

@@ -13,6 +13,7 @@ const continues = 0x80
 export const inputBytesMax = 1000 << 10
 const outputBytesMax = 32 << 20
 const inputWindow = 256 << 10
+const inputMessagesMax = 256
 const ackBytes = 32 << 10
 const unreadBytesMax = 1 << 20
 
@@ -62,8 +63,12 @@ export class StreamInput {
     for (const { reject } of this.#waiting.splice(0)) reject(error)
   }
 
+  get #isFull(): boolean {
+    return this.#windowCost >= inputWindow || this.#window.length >= inputMessagesMax
+  }
+
   #fillWindow(): void {
-    for (let next; this.#windowCost < inputWindow && (next = this.#waiting.shift());) {
+    for (let next; !this.#isFull && (next = this.#waiting.shift());) {
       this.#windowCost += costOf(next.piece)
       this.#window.push(next.piece)
       this.transmit(this.taken + this.#window.length, next.piece)
@@ -93,6 +98,10 @@ export class StreamOutput {
   /** Whether the owner needs a `report`. */
   get isReportDue(): boolean {
     return this.#unacknowledgedCost >= ackBytes || this.#isPaused !== this.#reportedPause
+  }
+
+  get hasUnacknowledged(): boolean {
+    return this.#unacknowledgedCost > 0
   }
 
   get #isPaused(): boolean {
