@@ -19,8 +19,8 @@ type StreamHooks[Arg, In, Out any] struct {
 	// Message runs for each message of the client. After [ErrLater] it runs again for the same message. Any other
 	// error closes the stream, and the later messages never run. If Message is nil, a message is such an error.
 	Message func(tx *Tx, s *Stream[Out], m In) error
-	// End runs when the client has ended its messages. If End is nil, the stream closes, but only when
-	// the session has no task whose key or input contains the stream's id.
+	// End runs when the client has ended its messages. The stream stays open until a handler closes it,
+	// so call [Stream.Close] here unless more answers are to come.
 	End func(tx *Tx, s *Stream[Out]) error
 	// Close runs once after the stream has closed, for whatever reason, unless the session is deleted. It cannot send.
 	// If it fails, it is retried and then reported like an alarm; see [Mux.OnAlarm].

@@ -5667,9 +5667,6 @@ type StreamRecord struct {
 	Continued  uint64 `protobuf:"varint,7,opt,name=continued,proto3" json:"continued,omitempty"`                     // the pieces in the list, also the trimmed ones, that do not end a message
 	Unfinished bool   `protobuf:"varint,12,opt,name=unfinished,proto3" json:"unfinished,omitempty"`                  // the last piece does not end its message
 	InMemory   bool   `protobuf:"varint,13,opt,name=in_memory,json=inMemory,proto3" json:"in_memory,omitempty"`      // an app feeds the stream from its memory of the session
-	// ends_after_tasks is set if the client has ended its messages, and the stream has no hook for that. It then closes as
-	// soon as no task has its id.
-	EndsAfterTasks bool `protobuf:"varint,14,opt,name=ends_after_tasks,json=endsAfterTasks,proto3" json:"ends_after_tasks,omitempty"`
 	// The remaining fields are set when the stream closes, or later. The timer is removed when both flags are set.
 	End           *StreamEnd `protobuf:"bytes,8,opt,name=end,proto3" json:"end,omitempty"`
 	Sent          uint64     `protobuf:"varint,9,opt,name=sent,proto3" json:"sent,omitempty"`                       // the number of messages for the client
@@ -5763,13 +5760,6 @@ func (x *StreamRecord) GetUnfinished() bool {
 func (x *StreamRecord) GetInMemory() bool {
 	if x != nil {
 		return x.InMemory
-	}
-	return false
-}
-
-func (x *StreamRecord) GetEndsAfterTasks() bool {
-	if x != nil {
-		return x.EndsAfterTasks
 	}
 	return false
 }
@@ -17996,7 +17986,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12checkpoint_outputs\x18\r \x01(\x04R\x11checkpointOutputs\x12,\n" +
 	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12 \n" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
-	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\"\xac\x03\n" +
+	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\"\x82\x03\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1f\n" +
@@ -18010,8 +18000,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"unfinished\x18\f \x01(\bR\n" +
 	"unfinished\x12\x1b\n" +
-	"\tin_memory\x18\r \x01(\bR\binMemory\x12(\n" +
-	"\x10ends_after_tasks\x18\x0e \x01(\bR\x0eendsAfterTasks\x12*\n" +
+	"\tin_memory\x18\r \x01(\bR\binMemory\x12*\n" +
 	"\x03end\x18\b \x01(\v2\x18.baton.wire.v1.StreamEndR\x03end\x12\x12\n" +
 	"\x04sent\x18\t \x01(\x04R\x04sent\x12\x1a\n" +
 	"\breleased\x18\n" +

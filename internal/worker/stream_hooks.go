@@ -57,7 +57,7 @@ func (w *Worker) runStreamHook(tx *handler.Tx, r *request, payload []byte) ([]by
 	}
 	_, err := w.app.Invoke(tx, call)
 	if err == handler.ErrNoEndHook {
-		return nil, tx.EndAfterTasks(call.Stream.Stream.ID)
+		return nil, nil // only a handler can tell that the answer is complete
 	}
 	return nil, err
 }

@@ -36,8 +36,8 @@ func (w *world) allowStreams() {
 }
 
 // newStreamWorld returns a world whose client has the stream with the returned id in the shared session "s".
-func newStreamWorld(t *testing.T) (alarmWorld, *client, string) {
-	w := alarmWorld{world: newWorldWith(t, func(m *testApp) {
+func newStreamWorld(t *testing.T) (*alarmWorld, *client, string) {
+	w := &alarmWorld{world: newWorldWith(t, func(m *testApp) {
 		serveStream(m, func(tx *handler.Tx) error {
 			_, err := tx.Incr("n", 1)
 			return err

@@ -29,9 +29,13 @@ var (
 )
 
 // serveTalk registers the stream talk. By default it counts and echoes each message, and notes its end in the journal.
+// Unless it has an open hook, which starts a task, it closes after the client's last message.
 func serveTalk(hooks talkHooks) func(*server.Mux) {
 	if hooks.Message == nil {
 		hooks.Message = countAndEcho
+	}
+	if hooks.Open == nil && hooks.End == nil {
+		hooks.End = func(_ *server.Tx, s *talkServer) error { return s.Close() }
 	}
 	if hooks.Close == nil {
 		hooks.Close = noteEnd
@@ -207,6 +211,28 @@ func TestEndOfTheClientsMessagesDoesNotCutATasksAnswer(t *testing.T) {
 		wantEOF(t, st)
 		if err := st.Close(t.Context()); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestOnlyAHandlerEndsAStreamCleanly(t *testing.T) {
+	register := func(mux *server.Mux) {
+		speak := server.Task(mux, "speak", func(t *server.TaskCtx, id string) (none, error) {
+			return none{}, server.Permanent(errors.Join(server.TaskStream(t, talk, id).Send("0", nil), errors.New("cut off")))
+		}, func(*server.Tx, none, error) error { return nil })
+		serveTalk(talkHooks{Open: func(tx *server.Tx, s *talkServer, _ int) error { return speak.Start(tx, s.ID()) }})(mux)
+	}
+	run(t, register, func(t *testing.T, a *app) {
+		st := openTalk(t, a.open("s"), 0)
+		st.CloseSend()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		defer cancel()
+		var err error
+		for err == nil {
+			_, err = st.Recv(ctx)
+		}
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("an answer that was cut off ends with %v", err)
 		}
 	})
 }

@@ -25,6 +25,7 @@ const counter = version =>
           tx.state.billed++
           s.send({ n: s.sent + 1, version })
         },
+        end: (_, s) => s.close(),
         close(tx, s, { reason, status }) {
           tx.state.ends.push({ reason, status })
         },

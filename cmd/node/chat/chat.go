@@ -27,6 +27,11 @@ type Token struct {
 	Worker string `json:"worker"` // the name of the node that has produced the token
 }
 
+// conversation is the data of a stream.
+type conversation struct {
+	IsLastAnswer bool `json:"is_last_answer"` // the client has ended its prompts
+}
+
 // tokenEvery is the time that the stand-in for a model takes for one token.
 const tokenEvery = 80 * time.Millisecond
 
@@ -43,6 +48,16 @@ func Handle(mux *server.Mux, worker string) {
 				return server.ErrLater // one answer at a time
 			}
 			return err
+		},
+		End: func(tx *server.Tx, s *server.Stream[Token]) error {
+			progress, err := answer.WithKey(s.ID()).Progress(tx, nil)
+			switch {
+			case err != nil:
+				return err
+			case progress.Running:
+				return s.SetData(conversation{IsLastAnswer: true})
+			}
+			return s.Close()
 		},
 		Close: bill,
 	})
@@ -77,12 +92,21 @@ func (m model) answer(t *server.TaskCtx, prompt string) (struct{}, error) {
 	return struct{}{}, nil
 }
 
-// endAnswer is the result handler of the task. If the task has failed for good, the client gets that failure.
+// endAnswer is the result handler of the task. If the task has failed for good, the client gets that failure. After the
+// last answer it gets a clean end.
 func endAnswer(tx *server.Tx, _ struct{}, failure error) error {
-	if s, isOpen := server.FindStream(tx, Stream, tx.TaskKey()); isOpen && failure != nil {
+	s, isOpen := server.FindStream(tx, Stream, tx.TaskKey())
+	if !isOpen {
+		return nil
+	}
+	if failure != nil {
 		return s.Fail(failure)
 	}
-	return nil
+	var c conversation
+	if err := s.Data(&c); err != nil || !c.IsLastAnswer {
+		return err
+	}
+	return s.Close()
 }
 
 // bill adds a stream's tokens to the session's usage. It runs once for each stream, however the stream has ended.

@@ -150,24 +150,13 @@ func (tx *Tx) TakeMessage(id string, message wire.StreamPiece) (StreamInfo, erro
 	return DescribeStream(t, tx.streamList(id)), nil
 }
 
-// EndAfterTasks does what follows the end of a client's messages if the stream has no hook for that. It marks the
-// stream, which then closes once no task has its id. Otherwise the client would take a clean end for the end of an answer
-// that a task is still sending.
-func (tx *Tx) EndAfterTasks(id string) error {
-	return tx.editOpenRecord(id, func(r *wire.StreamRecord) { r.EndsAfterTasks = true })
-}
-
 // MarkStreamInMemory records that an app feeds a stream from its memory.
 func (tx *Tx) MarkStreamInMemory(id string) error {
-	return tx.editOpenRecord(id, func(r *wire.StreamRecord) { r.InMemory = true })
-}
-
-func (tx *Tx) editOpenRecord(id string, edit func(*wire.StreamRecord)) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	t, err := tx.findOpenStream(id)
 	if err == nil {
-		edit(tx.editStream(t).State.Stream)
+		tx.editStream(t).State.Stream.InMemory = true
 	}
 	return err
 }

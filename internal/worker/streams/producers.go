@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A client must neither wait for a producer that is gone, nor get a clean end while one is at work. The producers of a
-// stream are the tasks that have its id in their key or in their input, and an app's memory.
+// A client must not wait for a producer that is gone. The producers of a stream are the tasks that have its id in their key
+// or in their input, and an app's memory.
 
 // endRebuilt has the close code 1012, "service restart", after which the clients of libraries reconnect.
 var endRebuilt = &wire.StreamEnd{
@@ -18,34 +18,28 @@ var endRebuilt = &wire.StreamEnd{
 	Status:  1012,
 }
 
-// checkTasks decides for each open stream whether it closes because of its tasks. A stream fails if the result handler of
-// one of them has failed for good, because that handler would have closed it. A stream that is to end after its tasks
-// closes when it has none.
+var endTaskFailed = &wire.StreamEnd{
+	Reason:  wire.StreamEnd_REASON_FAILED,
+	Code:    wire.Code_HANDLER_ERROR,
+	Message: "the result handler of the stream's task has failed",
+}
+
+// checkTasks marks each open stream as failed if the session keeps the failed result handler of one of its tasks, because
+// that handler would have closed it.
 func (t *Table) checkTasks(timers []*wire.Timer) {
 	if t.IsEmpty() {
 		return
 	}
 	for _, s := range t.streams {
 		s.close = nil
-		if s.record.GetEndsAfterTasks() && s.record.GetEnd() == nil {
-			s.close = &wire.StreamEnd{}
-		}
 	}
 	for _, task := range timers {
-		if !task.GetId().IsTask() {
+		if !task.GetId().IsTask() || !task.KeepsFailure() {
 			continue
 		}
 		for _, s := range t.streams {
-			switch {
-			case s.record.GetEnd() != nil, s.close.GetCode() != wire.Code_OK:
-			case task.KeepsFailure() && s.isFedBy(task):
-				s.close = &wire.StreamEnd{
-					Reason:  wire.StreamEnd_REASON_FAILED,
-					Code:    wire.Code_HANDLER_ERROR,
-					Message: "the result handler of the stream's task has failed",
-				}
-			case s.close != nil && s.isFedBy(task):
-				s.close = nil
+			if s.record.GetEnd() == nil && s.isFedBy(task) {
+				s.close = endTaskFailed
 			}
 		}
 	}

@@ -85,6 +85,13 @@ async def repeat(tx, s, message):
     s.send(message)
 
 
+@meter.end
+@echo.end
+@broken.end
+async def close(tx, s):
+    s.close()
+
+
 @meter.close
 @tokens.close
 @echo.close

@@ -38,6 +38,11 @@ async def heard(tx, s, message):
     s.send(message)
 
 
+@talk.end
+async def ended(tx, s):
+    s.close()
+
+
 @talk.close
 async def closed(tx, s, end):
     if s.data == "broken":

@@ -42,10 +42,8 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
   })
 }
 
-// The node's default for `end` would close a stream ahead of the messages in its socket's queue.
 function describeStream({ end, inMemory }: StreamDefinition): object {
-  if (inMemory) return { on_end: true, in_memory: true }
-  return end ? { on_end: true } : {}
+  return { ...(end && { on_end: true }), ...(inMemory && { in_memory: true }) }
 }
 
 /** Reports whether the memory may hold what cannot be built again from the state. */

@@ -104,7 +104,7 @@ function runOnState(
     if (memory && type.saveMemory)
       value = andThen(value, reply => {
         const hasOutput = streams?.selectOutput()
-        const mustSave = hasOutput || run.kind === 'save' || (memory.needsSave && !effects.close)
+        const mustSave = hasOutput || streams?.feedsMemory || run.kind === 'save' || (memory.needsSave && !effects.close)
         return mustSave ? andThen(type.saveMemory!(tx), () => reply) : reply
       })
   } catch (thrown) {
@@ -163,7 +163,7 @@ function invokeStreamHook(hooks: StreamDefinition, run: RunMessage, tx: Tx<objec
   if (!streams.isOpen(stream!)) return undefined
   if (kind === 'stream_open')
     return validate(hooks.argument, 'argument', inputOf(run), argument => hooks.open?.(tx, s, argument))
-  if (kind === 'stream_end') return hooks.end ? hooks.end(tx, s) : s.close() // a socket closes behind its queue
+  if (kind === 'stream_end') return hooks.end?.(tx, s)
   if (!hooks.message) throw new AppError('bad_payload', `the stream "${run.name}" takes no messages`)
   return validate(hooks.incoming, 'message', messageOf(run), message => hooks.message!(tx, s, message))
 }

@@ -8,6 +8,8 @@ function recordEnd(tx, s, { reason, error, status }) {
   tx.state.ends.push({ id: s.id, reason, sent: s.sent, code: error?.code, status })
 }
 
+const end = (tx, s) => s.close()
+
 const talk = defineSession({
   ...logins,
   state: { counted: 0, ends: [], outcomes: [], isFinished: false, isBusy: false, banned: '' },
@@ -24,11 +26,12 @@ const talk = defineSession({
         if (message === 'hang') await sleep(3_600_000, undefined, { signal: tx.signal })
         if (tx.state.isBusy) s.later()
       },
+      end,
       close: recordEnd,
     },
     tokens: { open: (tx, s, padding = 0) => tx.startTask('write', padding, { key: s.id }), close: recordEnd },
-    echo: { message: (tx, s, message) => s.send(message), close: recordEnd },
-    broken: { close: () => Promise.reject(new AppError('unbillable', '', { permanent: true })) },
+    echo: { message: (tx, s, message) => s.send(message), end, close: recordEnd },
+    broken: { end, close: () => Promise.reject(new AppError('unbillable', '', { permanent: true })) },
   },
   tasks: {
     // Sends numbers until the call finish. With padding it sends as fast as it can.
@@ -92,9 +95,9 @@ const board = defineSession({
       inMemory: true,
       open: (tx, s) => tx.memory.sockets.add(s.socket),
       message: (tx, s, length) => tx.memory.handle(Number(length)),
-      close(tx, s, end) {
+      close(tx, s, how) {
         tx.memory.sockets.delete(s.socket)
-        recordEnd(tx, s, end)
+        recordEnd(tx, s, how)
       },
     },
   },

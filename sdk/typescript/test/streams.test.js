@@ -319,7 +319,7 @@ test('a socket has one queue, which commits with the handler or through the room
   const node = await SocketNode.start(t)
   const socket = node.sockets.get('a')
   assert.equal(node.peer.hello.types.s.memory, 'live')
-  assert.deepEqual(node.peer.hello.types.s.streams, { talk: { on_end: true, in_memory: true } })
+  assert.deepEqual(node.peer.hello.types.s.streams, { talk: { in_memory: true } })
   const { streams } = await node.act(tx => {
     socket.send('one')
     tx.stream('a').send({ n: 2 })
@@ -425,6 +425,13 @@ test('each run that commits the output of a socket saves the memory once', async
   assert.equal((await node.act(tx => void tx.memory)).put, undefined, 'a run without output saves nothing')
   node.open.get('a').backlog = 2 << 20
   assert.equal((await runs.call()).put, undefined, 'nor does one whose output is held back')
+})
+
+test('a message that reaches the memory is saved, although the library does not answer', async t => {
+  const node = await SocketNode.start(t, { saveMemory: tx => void (tx.state.isSaved = true) })
+  node.action = tx => void tx.memory
+  const { put } = await node.run('stream_message', 'talk', { stream: node.open.get('a') })
+  assert.deepEqual(put, { isSaved: true })
 })
 
 test('what a socket queues during a save waits for the next save', async t => {

@@ -14,6 +14,7 @@ const room = defineSession({
         if (message === 'bug') throw new RangeError('a bug')
         s.send(message)
       },
+      end: (_, s) => s.close(),
       close(tx, s, end) {
         tx.state.log.push(`${end.reason} ${s.sent}`)
       },

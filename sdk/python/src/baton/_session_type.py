@@ -50,7 +50,7 @@ class StreamType(Generic[S, D]):
         return self._declare("message", hook)
 
     def end(self, hook: Callable[[Tx[S], Stream[D]], Async[None]]) -> Callable[[Tx[S], Stream[D]], Async[None]]:
-        """Runs when the client has ended its messages. Without this hook, the stream closes once no task has its id in its key or input."""
+        """Runs when the client has ended its messages. The stream stays open until a handler closes it."""
         return self._declare("end", hook)
 
     def close(self, hook: StreamHook[S, D, P]) -> StreamHook[S, D, P]:

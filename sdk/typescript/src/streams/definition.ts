@@ -26,7 +26,7 @@ export interface StreamHooks<Context, Options = {}, Name extends string = string
   open?: (tx: Context, s: StreamOf<Options, Name>, argument: ValueOf<Options, 'argument'>) => unknown
   /** Runs for each message of the client. If it throws, the stream closes with that error, and later messages never run. */
   message?: (tx: Context, s: StreamOf<Options, Name> & Postponable, message: ValueOf<Options, 'incoming'>) => unknown
-  /** Runs when the client has ended its messages. Without it, the stream closes once no task has its id in its key or input. */
+  /** Runs when the client has ended its messages. The stream stays open until a handler closes it. */
   end?: (tx: Context, s: StreamOf<Options, Name>) => unknown
   /** Runs after the stream has closed, for whatever reason. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
   close?: (tx: Context, s: StreamInfo<ValueOf<Options, 'data'>, Name> & SocketOf<Options>, end: StreamEnd) => unknown

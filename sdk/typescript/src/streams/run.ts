@@ -59,6 +59,13 @@ export class RunStreams {
     return this.#handleOf(this.run.stream!)
   }
 
+  /** Whether the run has passed a client's message, or their end, to the memory. The client learns that it has taken effect. */
+  get feedsMemory(): boolean {
+    const { kind, stream } = this.run
+    const isInput = kind === 'stream_message' || kind === 'stream_end'
+    return isInput && isInMemory(this.type, stream!) && this.memory?.isChanged === true
+  }
+
   find(id: string): StreamHandle | undefined {
     const entry = this.#open.get(id)
     return entry && this.isOpen(entry) ? this.#handleOf(entry) : undefined

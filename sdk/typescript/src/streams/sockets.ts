@@ -8,7 +8,8 @@
 // 2. Each run closes the streams whose socket the memory lacks as lost, in the same commit as its own effects.
 // 3. The room requests a run whenever a queue has output, or the memory is discarded.
 // 4. A run that takes parts calls saveMemory, and takes only those that were queued before that call began. So the commit that
-//    carries an acknowledgement also stores the edit, however late the library has applied it.
+//    carries an acknowledgement also stores the edit, however late the library has applied it. So does each run that
+//    passes a client's message to the memory, because Baton itself acknowledges that message.
 import type { StreamEntry } from '../protocol.js'
 import { type Closing, maxExpandedBytes, type Operations } from './operations.js'
 import { encodePayload } from './payload.js'

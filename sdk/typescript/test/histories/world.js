@@ -45,6 +45,7 @@ const room = defineSession({
         tx.state.echoes++
         s.send({ n, padding: 'x'.repeat(size) })
       },
+      end: (_, s) => s.close(),
     },
   },
   queries: { here: view => view.members.map(member => member.identity), echoes: view => view.state.echoes },
