@@ -3,6 +3,7 @@ package baton
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -19,6 +20,9 @@ type Error struct {
 	// Leader is the leader's management address, if a node that does not lead refused a
 	// request of package admin and knows the address.
 	Leader string
+	// RetryAfter is how long to wait before you call the session again, if the cluster has
+	// refused a call or query with CodeOverloaded. Such a call has not run. It is 0 otherwise.
+	RetryAfter time.Duration
 	// Cause is the underlying error in this process, for example an *os.PathError, or nil.
 	// It is not sent over the network.
 	Cause error
@@ -28,14 +32,14 @@ func init() {
 	wire.AsPublic = func(e *wire.Error, target any) bool {
 		t, ok := target.(**Error)
 		if ok {
-			*t = &Error{Code: Code(e.Code), Message: e.Message, Leader: e.Leader, Cause: e.Cause}
+			*t = &Error{Code: Code(e.Code), Message: e.Message, Leader: e.Leader, RetryAfter: e.RetryAfter, Cause: e.Cause}
 		}
 		return ok
 	}
 }
 
 func (e *Error) internal() *wire.Error {
-	return &wire.Error{Code: wire.Code(e.Code), Message: e.Message, Leader: e.Leader, Cause: e.Cause}
+	return &wire.Error{Code: wire.Code(e.Code), Message: e.Message, Leader: e.Leader, RetryAfter: e.RetryAfter, Cause: e.Cause}
 }
 
 // Error returns the name of the code and the message.
@@ -82,6 +86,7 @@ var (
 	ErrTooMany          = &Error{Code: CodeTooMany}
 	ErrDeadlineExceeded = &Error{Code: CodeDeadlineExceeded}
 	ErrUnavailable      = &Error{Code: CodeUnavailable}
+	ErrOverloaded       = &Error{Code: CodeOverloaded}
 	ErrStateTooLarge    = &Error{Code: CodeStateTooLarge}
 	ErrValueTooLarge    = &Error{Code: CodeValueTooLarge}
 	// ErrStateTooNew ends or refuses a session whose state version no active node can read. Client.Resume

@@ -90,7 +90,7 @@ func (st *Status) LeaderOf(n NodeStatus) string {
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, disk_full, snapshot_failed, no_leader, cut_off, not_committing, not_joined, no_lease, stalled,
 // certificate_expired, cell_removed, recovering and, only in a Status, behind, disk_low, no_app, no_handler,
-// state_too_new and upgrade_failed.
+// overloaded, state_too_new and upgrade_failed.
 type Fault struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
@@ -101,6 +101,10 @@ const FaultNoApp = "no_app"
 
 // FaultNoHandler is the code of a node at which an alarm or a task waits for a handler that none of the connected apps has.
 const FaultNoHandler = "no_handler"
+
+// FaultOverloaded is the code of a node that has refused calls in the last ten seconds, because they would have waited too
+// long.
+const FaultOverloaded = "overloaded"
 
 // FaultStateTooNew is the code of a node at which requests have met a session whose state version is above that of all
 // connected apps.

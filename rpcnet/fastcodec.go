@@ -118,6 +118,8 @@ func decodeResponseFast(b []byte) *wire.ServerFrame {
 			r.LeaseLeftUs = v
 		case 15:
 			r.LastPush = v
+		case 16:
+			r.RetryAfterUs = v
 		default:
 			return false
 		}
@@ -235,5 +237,6 @@ func appendResponse(b []byte, r *wire.Response) []byte {
 	b = appendNumber(b, 7, protowire.EncodeBool(r.Settled))
 	b = appendNumber(b, 8, r.Change)
 	b = appendNumber(b, 9, r.LeaseLeftUs)
-	return appendNumber(b, 15, r.LastPush)
+	b = appendNumber(b, 15, r.LastPush)
+	return appendNumber(b, 16, r.RetryAfterUs)
 }

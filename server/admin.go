@@ -99,6 +99,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l.CallRate, l.Expected = n.journal.CallsPerSecond(), n.cfg.ExpectedNodes
 	l.FailedUpgrades = n.worker.FailedUpgrades()
 	l.Links = n.localLinks()
+	l.Bottlenecks = n.worker.Overloaded()
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected
 		l.MissingHandlers = n.apps.MissingHandlers()

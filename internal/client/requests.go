@@ -85,6 +85,7 @@ type requestTable struct {
 	waitRead      []*call
 	lateResponses int           // leased responses that arrived too late
 	confirmUntil  time.Duration // if not 0, queries before that time are confirmed; see farRTT
+	pausedUntil   time.Duration // writes before that time are refused; see handleShed
 }
 
 // all returns a copy of the queued calls and of the calls in the table.
@@ -111,6 +112,9 @@ func (m *sessionMachine) submit(now time.Duration, p *call) {
 	switch {
 	case m.ended != nil:
 		m.out.release(p, Reply{}, m.ended)
+		return
+	case !p.readOnly && now < m.calls.pausedUntil:
+		m.out.release(p, Reply{}, pausedErr(m.calls.pausedUntil-now))
 		return
 	case len(m.calls.waitWrite)+len(m.calls.waitRead) >= callsWaitingMax:
 		m.out.release(
@@ -287,7 +291,7 @@ func (t *requestTable) resend() {
 	t.dirty = true
 }
 
-// unlink removes a write that was never sent from the chain of writes.
+// unlink removes a write from the chain of writes. No copy of it may be on its way, or at an owner.
 func (t *requestTable) unlink(p *call) {
 	t.resolve(p)
 	if t.lastWrite == p.seq {

@@ -42,6 +42,8 @@ func (m *sessionMachine) handleResponse(now time.Duration, resp *wire.Response) 
 	case resp.GetCode().EndsSession() && !(resp.GetCode() == wire.Code_DISPLACED && m.state.searching()):
 		m.end(m.finalError(errorOf(resp)))
 		return
+	case resp.GetRetryAfterUs() > 0:
+		m.handleShed(now, p, errorOf(resp))
 	default:
 		m.handleRefusal(now, p, errorOf(resp))
 	}
@@ -49,7 +51,8 @@ func (m *sessionMachine) handleResponse(now time.Duration, resp *wire.Response) 
 }
 
 func errorOf(resp *wire.Response) *wire.Error {
-	return &wire.Error{Code: resp.GetCode(), Message: resp.GetMessage()}
+	retryAfter := time.Duration(min(resp.GetRetryAfterUs(), uint64(retryAfterMax.Microseconds()))) * time.Microsecond
+	return &wire.Error{Code: resp.GetCode(), Message: resp.GetMessage(), RetryAfter: retryAfter}
 }
 
 // outcomeOf returns the error of a settled refusal. A deadline that passed at the owner
@@ -140,7 +143,7 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 	if p.retryAt == 0 && !p.readOnly {
 		m.calls.backingOff++
 	}
-	p.retryAt = now + m.cfg.backoff(p.refusals, retryMin, retryMax)
+	p.retryAt = now + max(m.cfg.backoff(p.refusals, retryMin, retryMax), err.RetryAfter)
 	m.out.wakeAt(p.retryAt)
 }
 

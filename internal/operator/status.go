@@ -31,6 +31,8 @@ type LocalStatus struct {
 	CallRate float64            `json:"calls_per_s,omitempty"`
 	Expected int                `json:"expected_nodes,omitempty"`
 	Links    LocalLinks         `json:"links,omitzero"`
+	// Bottlenecks names what the calls would have waited for that the node has refused lately.
+	Bottlenecks []string `json:"bottlenecks,omitempty"`
 	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
 	MissingHandlers []string `json:"missing_handlers,omitempty"`
 	// AwaitedApps has the prefixes of the sessions that wait for the first app of their type.
@@ -156,7 +158,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		missingApps[id] = append(missingApps[id], r.AwaitedApps...)
 	}
 	addAppFaults(&out, missingApps)
-	addDeployFaults(&out, reports)
+	addCallFaults(&out, reports)
 	addDiskFaults(&out)
 	o.cfg.State.View(func(st *store.Reader) { out.BrokenLinks = listBrokenLinks(out.Nodes, reports, st.Cells().AnyWorker) })
 	out.Healthy = out.Healthy && len(out.BrokenLinks) == 0
@@ -209,8 +211,9 @@ func addAppFaults(st *admin.Status, missing map[string][]string) {
 	}
 }
 
-// addDeployFaults adds the faults of the nodes whose sessions do not fit the application that was deployed.
-func addDeployFaults(st *admin.Status, reports map[string]nodeReport) {
+// addCallFaults adds the faults of the nodes that fail calls: they are overloaded, or their sessions do not fit the
+// application that was deployed. They are no faults of /readyz, because other nodes would pass the calls to the same owner.
+func addCallFaults(st *admin.Status, reports map[string]nodeReport) {
 	for i := range st.Nodes {
 		n := &st.Nodes[i]
 		add := func(code string, subjects []string, format string) {
@@ -230,6 +233,8 @@ func addDeployFaults(st *admin.Status, reports map[string]nodeReport) {
 			r.NewerSessions,
 			"the connected apps are too old for sessions such as %s (state_too_new): start an app with their state version, or a higher one",
 		)
+		add(admin.FaultOverloaded, r.Bottlenecks,
+			"calls are refused, because they would wait too long for: %s (overloaded): add capacity there, or send fewer calls")
 		add(admin.FaultUpgradeFailed, r.FailedUpgrades,
 			"sessions such as %s cannot be migrated to the new state version (upgrade_failed): the node's log has the reason")
 	}

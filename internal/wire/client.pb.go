@@ -2058,8 +2058,11 @@ type Response struct {
 	// For a query served under the owner's lease: the remaining lease time when the
 	// response was made. The client accepts the response only if less time has passed, on
 	// its own clock, since it sent this attempt. 0: not served under a lease.
-	LeaseLeftUs   uint64 `protobuf:"varint,9,opt,name=lease_left_us,json=leaseLeftUs,proto3" json:"lease_left_us,omitempty"`
-	LastPush      uint64 `protobuf:"varint,15,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"` // for a guest's query: seq of the last push that its state includes
+	LeaseLeftUs uint64 `protobuf:"varint,9,opt,name=lease_left_us,json=leaseLeftUs,proto3" json:"lease_left_us,omitempty"`
+	LastPush    uint64 `protobuf:"varint,15,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"` // for a guest's query: seq of the last push that its state includes
+	// If not 0, the owner has refused this attempt with OVERLOADED before it ran. The client begins no call of the session for
+	// about so long.
+	RetryAfterUs  uint64 `protobuf:"varint,16,opt,name=retry_after_us,json=retryAfterUs,proto3" json:"retry_after_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2155,6 +2158,13 @@ func (x *Response) GetLeaseLeftUs() uint64 {
 func (x *Response) GetLastPush() uint64 {
 	if x != nil {
 		return x.LastPush
+	}
+	return 0
+}
+
+func (x *Response) GetRetryAfterUs() uint64 {
+	if x != nil {
+		return x.RetryAfterUs
 	}
 	return 0
 }
@@ -3246,7 +3256,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\fidentity_tag\x18+ \x01(\tR\videntityTagJ\x04\b\x14\x10\x15\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9c\x02\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xc2\x02\n" +
 	"\bResponse\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x14\n" +
@@ -3257,7 +3267,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\asettled\x18\a \x01(\bR\asettled\x12\x16\n" +
 	"\x06change\x18\b \x01(\x04R\x06change\x12\"\n" +
 	"\rlease_left_us\x18\t \x01(\x04R\vleaseLeftUs\x12\x1b\n" +
-	"\tlast_push\x18\x0f \x01(\x04R\blastPush\"e\n" +
+	"\tlast_push\x18\x0f \x01(\x04R\blastPush\x12$\n" +
+	"\x0eretry_after_us\x18\x10 \x01(\x04R\fretryAfterUs\"e\n" +
 	"\tPushFrame\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +

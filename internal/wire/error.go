@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // Error is a typed error: a code that never changes meaning, and a message for people.
@@ -15,6 +16,8 @@ type Error struct {
 	// Leader is the leader's management address, if the code is NOT_LEADER and the
 	// responding node knows it.
 	Leader string
+	// RetryAfter is how long a caller should wait whose call was refused in an overload, or 0.
+	RetryAfter time.Duration
 	// Cause is the underlying error, or nil. It does not leave the process.
 	Cause error
 }

@@ -86,6 +86,11 @@ func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire
 		return b.serveCalls(ctx, sum, f.Life(), caller, client, f.GetCalls())
 	case f.GetQuery() != nil:
 		q := nodeQuery{w: w, sum: sum, client: client, req: b.newRequest(sum.ID, f.GetQuery())}
+		if x := q.req.external; x != nil {
+			if err := w.shedder.refuse(w.demandOfQuery(sum.ID, q.req, x.caller.Key())); err != nil {
+				return &wire.CallResp{Replies: []*wire.Reply{refusalOf(err)}}, nil
+			}
+		}
 		return q.serve(ctx)
 	}
 	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.Life())
@@ -131,6 +136,9 @@ func (b Backend) serveCalls(
 		r := b.newRequest(sum.ID, c)
 		r.ack = calls[0].GetSeq()
 		l.reqs = append(l.reqs, r)
+	}
+	if err := b.w.shedCalls(sum, l.reqs); err != nil {
+		return &wire.CallResp{Refusal: refusalOf(err), Untouched: true}, nil
 	}
 	if slices.ContainsFunc(calls, func(c *wire.NodeCall) bool { return c.GetMethod() == wire.TaskReportMethod }) {
 		b.w.paceTaskReport(ctx, sum.ID)

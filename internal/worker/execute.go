@@ -211,10 +211,12 @@ func (b *batch) propose(done func([]*wire.Result, error)) {
 }
 
 // propose submits commands to the log, and calls the callback with their results, on a goroutine that must not block.
-// It also notes how long the log takes to answer, which reveals an outage.
+// It also notes how long the log takes to answer, which reveals an outage or an overload.
 func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	w.progress.beginProposal(w.cfg.Clock.Now())
+	place := w.shedder.log.Enter()
 	w.cfg.Log.Propose(cmds, func(res []*wire.Result, err error) {
+		w.shedder.log.Pass(place)
 		w.progress.endProposal(w.cfg.Clock.Now(), err == nil)
 		if err == nil {
 			w.lastResults.record(cmds, res)

@@ -13,6 +13,7 @@ import (
 type externalCall struct {
 	caller *wire.ExternalCaller
 	keyed  *wire.KeyedCall // nil without an idempotency key
+	shed   *wire.Error     // the call's reply, if it was refused in an overload; see Worker.shedCalls
 
 	// The following fields describe the request's latest run.
 	admitted bool // the caller has access to the session
@@ -84,8 +85,8 @@ func (a *access) checkAPIToken(hash []byte) *wire.Error {
 }
 
 // prepareExternalCall checks the access and the idempotency key of a call from outside the cluster, such as an HTTP
-// call. It sets r.outcome, so that the handler does not run, if the caller has no access, if the key already has a
-// recorded reply, or if the key is refused. It does nothing for other requests.
+// call. It sets r.outcome, so that the handler does not run, if the caller has no access, if the call was shed, if
+// the key already has a recorded reply, or if the key is refused. It does nothing for other requests.
 func (b *batch) prepareExternalCall(r *request) {
 	x := r.external
 	if x == nil {
@@ -95,6 +96,10 @@ func (b *batch) prepareExternalCall(r *request) {
 	denial := b.s.w.access.checkExternalCaller(b.s.id, b.act, r, wire.Permission_PERMISSION_CALL)
 	if x.admitted = denial == nil; !x.admitted {
 		r.outcome = &wire.Reply{Seq: r.seq, Code: denial.Code, Message: denial.Message}
+		return
+	}
+	if x.shed != nil {
+		r.outcome = &wire.Reply{Seq: r.seq, Code: x.shed.Code, Message: x.shed.Message}
 		return
 	}
 	if x.keyed == nil {

@@ -56,6 +56,9 @@ func (s *session) admitQuery(q *queue, r *request) *read {
 		s.sendResponse(q, r, &wire.Response{Code: wire.Code_TOO_MANY, Message: "too many queries without an answer"})
 		return nil
 	}
+	if s.shedRequest(q, r, s.w.demandOfQuery(s.id, r, q.att.grant.Key())) {
+		return nil
+	}
 	q.att.pendingQueries++
 	q.att.hold(r, heldQueryBytes)
 	if s.isBehindWrite(q, r) || s.stale || s.upgrade.isPending(s) {

@@ -211,6 +211,9 @@ func (s *session) admitWrite(q *queue, r *request) {
 		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "another request has the same previous write"})
 		return
 	}
+	if !r.cancel && s.shedRequest(q, r, s.w.demandOf(s.id, r, q.att.grant.Key())) {
+		return
+	}
 	q.bySeq[r.seq], q.waiting[r.prev] = r, r
 	q.att.hold(r, heldCallBytes)
 	s.wakeActor()

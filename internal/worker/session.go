@@ -398,7 +398,12 @@ func (s *session) runNextBatch() {
 	s.running = b
 	b.startClock()
 	s.mu.Unlock()
-	b.runHandlers() // only an early commit changes the activation meanwhile
+	// Only an early commit changes the activation while the handlers run.
+	if s.w.mayCrashNode(b.reqs[0]) {
+		s.w.shedder.processors.Run(b.runHandlers)
+	} else {
+		b.runHandlers()
+	}
 	b.state.close()
 	s.mu.Lock()
 	b.stopClock()

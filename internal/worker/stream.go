@@ -124,10 +124,27 @@ func (streamSource) offer(b *batch) {
 	}
 	for step := range s.streams.Steps() {
 		lane := streamLane{step.Timer.GetKey(), step.Message != nil}
-		if s.isReady(lane) && !b.add(newStreamRequest(step, lane)) {
+		if !s.isReady(lane) {
+			continue
+		}
+		if r := newStreamRequest(step, lane); !s.delaysMessage(r) && !b.add(r) {
 			return
 		}
 	}
+}
+
+// delaysMessage pauses a stream whose next message would add to an overload, and reports whether it has. The stream's
+// client then waits for its window. s.mu is held.
+func (s *session) delaysMessage(r *request) bool {
+	if r.att == nil {
+		return false
+	}
+	wait, _ := s.w.shedder.check(s.w.demandOf(s.id, r, r.att.grant.Key()))
+	if wait > 0 {
+		s.pauseFor(r.lane, wait)
+		s.wakeAfter(wait)
+	}
+	return wait > 0
 }
 
 // makesSpaceFor lets the streams free what they can if the log has refused a request for lack of space. It reports

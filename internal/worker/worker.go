@@ -220,6 +220,7 @@ type Worker struct {
 	replies     executor // handles the log's results for the Writes of all sessions
 	outcomes    outcomes
 	progress    progress
+	shedder     *shedder
 	served      servedRing
 	live        *live.Table
 	rooms       room.Config
@@ -258,6 +259,7 @@ func New(cfg Config) *Worker {
 		stallBegan: newBroadcast(),
 	}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
+	w.shedder = newShedder(w.app, cfg.Clock.Now, cfg.Logger)
 	w.stateVersion = cfg.App.Hooks().StateVersion
 	w.numbers.Store(attachmentFirst)
 	w.standbys.w, w.relays.w, w.absentees.w = w, w, w

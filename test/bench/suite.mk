@@ -40,6 +40,10 @@ bench-rooms: build sdk ## processor time of signals beside Socket.IO's, and of a
 bench-streams: ## an echoed message and a task's token beside a call, and the pauses of both after kill -9; flags in PEER="-ops echo"
 	@$(GO) run ./test/bench/streams $(PEER)
 
+.PHONY: bench-overload
+bench-overload: sdk ## the calls that are served in time at three times the capacity; flags in PEER="-ops http-app -factor 0.7"
+	@$(GO) run ./test/bench/overload $(PEER)
+
 .PHONY: bench-python
 bench-python: build sdk ## processor time of a durable call of a Python handler beside that of a TypeScript one; installs what it needs
 	sdk/python/tests/setup.sh

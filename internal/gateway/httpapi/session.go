@@ -196,6 +196,7 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 		}
 		return err
 	})
+	x.setRetryAfter(err)
 	if resp.Replayed {
 		x.w.Header()["Idempotent-Replayed"] = valueTrue
 	}
@@ -212,6 +213,7 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 		backend.Request{Session: x.session, Method: method, Payload: payload, Caller: x.who.external()},
 	)
 	if err != nil {
+		x.setRetryAfter(err)
 		return nil, err
 	}
 	x.w.Header()["Baton-Last-Push"] = []string{resp.LastPush.String()}
@@ -222,6 +224,14 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 		err = x.caller.AwaitReply(x.ctx, admission.WorkOfReading(len(resp.Payload)))
 	}
 	return resp.Payload, err
+}
+
+// setRetryAfter asks the caller to wait if the session's owner has refused the request in an overload. Another node would
+// reach the same owner.
+func (x *exchange) setRetryAfter(err error) {
+	if wire.CodeOf(err) == wire.Code_OVERLOADED {
+		x.w.Header().Set("Retry-After", "1")
+	}
 }
 
 // smallReplyBytes is the size up to which a reply fits the connection's buffers, and so holds no

@@ -155,7 +155,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricStreamsClosed, metricTimeouts,
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
 		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
-		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricSentAway, metricFailovers, metricJournal,
+		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricSentAway, metricCallsShed, metricFailovers, metricJournal,
 		metricBuild, metricFeatureLevel, metricLag, metricBrokenLinks, metricGatewayConns, metricRedisCommands, metricRedisFailed,
 		metricBackupAge, metricBackupGaps, metricBackupUnreachable, metricBackupPaused, metricBackupLast, metricBackupFailures,
 	}, slices.Concat(cellMetrics, databaseMetrics)...) {

@@ -48,7 +48,12 @@ var (
 		"Signals and changes of presence in the sessions of this node: received, delivered to a client or handler, replaced under load, or refused.",
 		"outcome",
 	)
-	metricTimeouts = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
+	metricTimeouts  = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
+	metricCallsShed = newMetricDesc(
+		"calls_shed_total",
+		"Calls and queries that this node has refused, because they would have waited too long for the log, its processors or an app.",
+		"bottleneck",
+	)
 	metricSentAway = newMetricDesc(
 		"clients_sent_away_total",
 		"Clients that this node has sent to other nodes, because the log did not answer.",
@@ -97,6 +102,9 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricSignals, signals.Delivered.Load(), "delivered")
 	to.counter(metricSignals, signals.Replaced.Load(), "replaced")
 	to.counter(metricSignals, signals.Refused.Load(), "refused")
+	for b := range worker.Bottlenecks {
+		to.counter(metricCallsShed, src.Worker.Shed(b), b.String())
+	}
 	src.collectRecords(to)
 }
 

@@ -63,6 +63,7 @@ type Sources struct {
 		Stalled() bool
 		Outcomes() map[wire.Code]uint64
 		Count(worker.Outcome) uint64
+		Shed(worker.Bottleneck) uint64
 		SignalCounts() *room.Counts
 	}
 	Database  func() cluster.DatabaseStats

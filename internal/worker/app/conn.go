@@ -55,6 +55,7 @@ type conn struct {
 	pulse  pulse
 	pinger pinger
 	turns  turns
+	queue  runQueue
 
 	mu      sync.Mutex
 	lastID  uint64

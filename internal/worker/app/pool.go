@@ -25,6 +25,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/overload"
 	"github.com/baton-cluster/baton/internal/worker/recent"
 	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/store"
@@ -200,6 +201,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	c.ctx, c.end = context.WithCancelCause(p.ctx)
 	c.turns = turns{ping: c.ping, lost: c.ctx.Done(), charge: p.cfg.ChargeTime}
+	c.queue = runQueue{Queue: overload.NewQueue(p.cfg.Clock.Now, queueFloor), ping: c.ping, lost: c.ctx.Done()}
 	p.serve(c)
 }
 

@@ -176,6 +176,7 @@ func (r *run) send(c *conn) (*message, error) {
 		return nil, err
 	}
 	defer x.close()
+	place := c.queue.enter()
 	var timer *time.Timer
 	timeout := r.pool.cfg.Tuning.HandlerTimeout(r.pool.cfg.HandlerTimeout)
 	if timeout > 0 {
@@ -185,6 +186,9 @@ func (r *run) send(c *conn) (*message, error) {
 	}
 	// Serve the handler's reads of collections until the app sends its final response.
 	m, err := r.pool.receive(ctx, x, l)
+	if err == nil {
+		c.queue.Pass(place)
+	}
 	for err == nil && m.Type == "read" {
 		if timer != nil && r.isLoad(m) {
 			timer.Reset(timeout)

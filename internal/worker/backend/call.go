@@ -241,16 +241,24 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 		return slices.Repeat([]*wire.Reply{errorReply(err)}, len(calls)), nil
 	}
 	_, err = outcome(resp.GetRefusal())
-	noApp := wire.CodeOf(err) == wire.Code_NO_APP
-	if noApp { // the owner has dropped the remaining calls
+	isDropped := wire.CodeOf(err) == wire.Code_NO_APP || isShed(req, resp)
+	if isDropped { // the owner has dropped the remaining calls
 		for i, cl := range calls {
 			cl.sent = req.Calls[i].GetAgain()
 		}
 	}
-	if noApp || err != nil && !isRetryable(err) {
+	if isDropped || err != nil && !isRetryable(err) {
 		return append(slices.Clip(resp.GetReplies()), resp.GetRefusal()), nil
 	}
 	return resp.GetReplies(), err
+}
+
+// isShed reports whether the owner has refused the request's first call in an overload, and its caller is to learn that
+// at once. No other copy of that call is on its way.
+func isShed(req *wire.CallReq, resp *wire.CallResp) bool {
+	first := req.GetCalls()[0]
+	return resp.GetRefusal().GetCode() == wire.Code_OVERLOADED && resp.GetUntouched() && len(resp.GetReplies()) == 0 &&
+		first.GetCaller() != nil && !first.GetAgain()
 }
 
 // refuseOtherLife handles a call that may have taken effect in a session whose id now seems to belong to another

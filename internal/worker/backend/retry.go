@@ -79,7 +79,7 @@ func (c *Caller) send(ctx context.Context, loc *wire.Location, req *wire.CallReq
 		})
 	}).Stop()
 	resp, err := c.cfg.Peers.SendToOwner(ctx, loc, req)
-	if err != nil || resp.GetRefusal() != nil {
+	if err != nil || resp.GetRefusal() != nil && resp.GetRefusal().GetCode() != wire.Code_OVERLOADED {
 		c.cfg.Router.Forget(req.GetSession())
 	}
 	if err != nil && ctx.Err() != nil {

@@ -1,5 +1,11 @@
 package handler
 
+import (
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
 // AppHooks lists the hooks that the connected apps have for one session. An app's hook runs instead of the node's own
 // hook for the same event.
 type AppHooks struct {
@@ -39,4 +45,16 @@ func (g *Guard) LacksMemoryStream(session, name string) bool {
 		LacksMemoryStream(session, name string) bool
 	})
 	return ok && apps.LacksMemoryStream(session, name)
+}
+
+// AdmitRun returns 0 unless the app that would run a session's method, or the hook of its stream, is overloaded. It then
+// returns how long the caller should wait. It calls the optional method of that name of the wrapped Application.
+func (g *Guard) AdmitRun(session, name string, ofStream bool, caller wire.CallerKey) time.Duration {
+	apps, ok := g.Application.(interface {
+		AdmitRun(session, name string, ofStream bool, caller wire.CallerKey) time.Duration
+	})
+	if !ok {
+		return 0
+	}
+	return apps.AdmitRun(session, name, ofStream, caller)
 }

@@ -109,8 +109,14 @@ class Cluster:
             if not reported.status or (error.status and error.code != "deadline_exceeded"):
                 reported = error  # a node's reason is more useful than a later timeout or network error
             failures += 1
-            delay = self.plan_retry(node, error, failures)
+            delay = max(self.plan_retry(node, error, failures), _overload_delay(outcome, error))
         raise reported
+
+
+def _overload_delay(outcome: Outcome, error: BatonError) -> float:
+    """Returns the seconds for which an overloaded cluster has asked its caller to wait, with jitter, or 0."""
+    seconds = outcome.headers.get("Retry-After", "") if isinstance(outcome, httpx.Response) else ""
+    return int(seconds) * random.uniform(0.5, 1) if error.code == "overloaded" and seconds.isdecimal() else 0.0
 
 
 def _error_of(outcome: Outcome, node: str) -> BatonError:

@@ -4,11 +4,17 @@ import { againCodes, BatonError, elsewhereCodes, errorOf, fullCodes } from './er
 import type { Fields, Frame } from './frames.js'
 import type { Channel } from './socket.js'
 import { detachedEnd, type StreamLink } from './stream-link.js'
-import { after, backoff, type Limit, now, Pause, waitAtMost, watchLimit } from './time.js'
+import { after, backoff, jittered, type Limit, now, Pause, waitAtMost, watchLimit } from './time.js'
 
 /** So many requests are on their way at most: half of the replies that a session keeps for a client. */
 const inFlightMax = 32
 const detachMs = 2000
+
+const pausedError = (retryAfterMs: number) =>
+  new BatonError('overloaded', "the session's owner is overloaded, so this call was not sent: retry after a pause", {
+    retryable: true,
+    retryAfterMs,
+  })
 
 export interface Request extends Limit {
   method: string
@@ -59,6 +65,8 @@ export class Caller extends Attachment {
   #queue: Call[] = []
   #seq = 0
   #lastWrite = 0
+  /** Writes before this time are refused, because the owner is overloaded. */
+  #pausedUntil = 0
   #reportsPauseOn: Channel | undefined
   #stopRetry: (() => void) | undefined
 
@@ -81,6 +89,8 @@ export class Caller extends Attachment {
   }
 
   request(request: Request): Promise<Response> {
+    const pauseMs = this.#pausedUntil - now()
+    if (request.writes && pauseMs > 0) return Promise.reject(pausedError(pauseMs))
     let stopLimit: () => void, stopEarly: () => void
     return this.#track(
       new Promise<Response>((resolve, reject) => {
@@ -308,7 +318,20 @@ export class Caller extends Attachment {
       call.reject((error.code === 'cancelled' && call.refusal) || error)
       return this.#settle(call)
     }
-    if (!this.handleFinal(error)) this.#retry(call, error)
+    if (error.retryAfterMs > 0) this.#shed(call, error)
+    else if (!this.handleFinal(error)) this.#retry(call, error)
+  }
+
+  /** Handles the refusal of an attempt by an owner that is overloaded. */
+  #shed(call: Call, error: BatonError): void {
+    if (call.writes) {
+      this.#pausedUntil = now() + jittered(error.retryAfterMs)
+      if (call.attempt > 1 || call.isCancelled) return this.#retry(call, error) // another copy may take effect
+      if (call.seq !== this.#lastWrite) return this.#giveUp(call, error)
+      this.#lastWrite = call.prev // its only copy is gone, and no write names it, so it needs no cancel
+    }
+    call.reject(error)
+    this.#settle(call)
   }
 
   /** Handles a refusal that leaves the call's number unused. */
@@ -324,7 +347,7 @@ export class Caller extends Attachment {
         return this.#refuse(call)
     }
     if (elsewhereCodes.includes(error.code)) return this.reattach(backoff(call.refusals, 2, 500))
-    this.#stopRetry ??= after(backoff(call.refusals, 5, 500), () => {
+    this.#stopRetry ??= after(Math.max(backoff(call.refusals, 5, 500), error.retryAfterMs), () => {
       this.#stopRetry = undefined
       this.resume()
     })

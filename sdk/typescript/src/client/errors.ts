@@ -9,19 +9,22 @@ export class BatonError extends Error {
   readonly status: number
   /** A retry is safe, and may succeed. Pass `idempotencyKey` if it is set: the request may then have taken effect already. */
   readonly retryable: boolean
+  /** How long to wait before a retry, if the cluster has refused the request with `overloaded`. It is 0 otherwise. */
+  readonly retryAfterMs: number
   /** The key that the failed request had, if it went over HTTP and can change the session. */
   idempotencyKey: string | undefined
 
   constructor(
     code: string,
     message: string,
-    details: { appCode?: string; status?: number; retryable?: boolean; cause?: unknown } = {},
+    details: { appCode?: string; status?: number; retryable?: boolean; retryAfterMs?: number; cause?: unknown } = {},
   ) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause })
     this.code = code
     this.appCode = details.appCode
     this.status = details.status ?? 0
     this.retryable = details.retryable ?? false
+    this.retryAfterMs = details.retryAfterMs ?? 0
   }
 }
 
@@ -100,11 +103,12 @@ export const againCodes = [
 ]
 
 /** Returns the error of a frame. */
-export function errorOf(frame: { code: number; message: string }): BatonError {
+export function errorOf(frame: { code: number; message: string; retryAfterMs?: number }): BatonError {
   const code = names.get(frame.code) ?? `code_${frame.code}`
   const [, appCode, text] = (code === 'application_error' && /^([^:]*)(?:: (.*))?$/s.exec(frame.message)) || []
   return new BatonError(code, text ?? frame.message, {
     appCode,
     retryable: code === 'quota_exceeded' || againCodes.includes(code),
+    retryAfterMs: frame.retryAfterMs,
   })
 }

@@ -156,6 +156,7 @@ const serverFrames = {
     payload: m.bytes(6),
     settled: m.number(7) > 0,
     lastPush: m.number(15),
+    retryAfterMs: m.number(16) / 1000,
   }),
   5: (m: Message) => ({
     kind: 'push' as const,

@@ -1,7 +1,7 @@
 // The transport of back ends: Baton's HTTP API, with retries at other nodes.
 import { BatonError, hasCode } from './errors.js'
 import { parseExactly } from './integers.js'
-import type { Limit } from './time.js'
+import { jittered, type Limit } from './time.js'
 import type { PushEvent } from './values.js'
 
 export interface Answer {
@@ -54,7 +54,7 @@ export class HTTPTransport {
   /** Each node is tried at once. After that the delay grows from 20 to 500 ms, with jitter. */
   retryDelayMs(failures: number): number {
     const beyond = failures + 1 - this.nodes.length
-    return beyond < 0 ? 0 : Math.min(20 * 1.5 ** beyond, 500) * (0.5 + Math.random() / 2)
+    return beyond < 0 ? 0 : jittered(Math.min(20 * 1.5 ** beyond, 500))
   }
 
   /** Yields the events of a session's stream, and reconnects as Session.pushes describes. */
@@ -156,7 +156,7 @@ export class HTTPTransport {
             if (number < started) return // A later attempt has replaced this attempt.
             this.avoid(node)
             clearTimeout(nextAttempt)
-            nextAttempt = setTimeout(attempt, this.retryDelayMs(failures++))
+            nextAttempt = setTimeout(attempt, Math.max(this.retryDelayMs(failures++), jittered(error.retryAfterMs)))
           },
         )
       }
@@ -184,7 +184,12 @@ async function readError(response: Response): Promise<BatonError> {
   try {
     const { code, message, app_code, retryable } = JSON.parse(text)
     if (typeof code === 'string')
-      return new BatonError(code, message, { status, appCode: app_code, retryable: retryable === true })
+      return new BatonError(code, message, {
+        status,
+        appCode: app_code,
+        retryable: retryable === true,
+        retryAfterMs: code === 'overloaded' ? Number(response.headers.get('retry-after')) * 1000 || 0 : 0,
+      })
   } catch {
     /* The response is from a proxy. */
   }

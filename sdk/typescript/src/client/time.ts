@@ -88,3 +88,6 @@ export function watchLimit({ timeoutMs, signal }: Limit, giveUp: (aborted: boole
     signal?.removeEventListener('abort', onAbort) // the signal may live as long as the page
   }
 }
+
+/** Returns a random time between half of the given time and all of it. */
+export const jittered = (ms: number) => ms * (0.5 + Math.random() / 2)
