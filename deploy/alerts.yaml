@@ -43,6 +43,10 @@ groups:
       - alert: BatonLeaderChanges
         expr: max by (job, cell) (delta(baton_raft_term[15m])) > 8
         annotations: { summary: "There were {{ printf \"%.0f\" $value }} elections in 15 minutes, and writes waited for each. Look at processors, disks and the network; on busy machines, start the nodes with --profile wan." }
+      - alert: BatonIsOverloaded
+        expr: sum by (job, cell, bottleneck) (rate(baton_calls_shed_total[1m])) > 0
+        for: 5m
+        annotations: { summary: "Calls are refused, because they would wait too long for: {{ $labels.bottleneck }}. Add capacity there; baton top shows which methods take the time." }
       - alert: BatonIsFull
         expr: max by (job, cell) (baton_byte_budget_bytes{what="used"}) / max by (job, cell) (baton_byte_budget_bytes{what="limit"}) > 0.8
         annotations: { summary: "Over 80 % of the byte budget is used. Past it writes are refused: see baton settings set --help." }

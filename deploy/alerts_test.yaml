@@ -75,6 +75,13 @@ tests:
       - { series: 'baton_memory_limit_bytes{job="baton", instance="n2"}', values: '1e9x20' }
     alert_rule_test:
       - { eval_time: 2m, alertname: BatonMemoryIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "n1 takes 90% of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the byte budget." } } ] }
+  - name: an app is overloaded
+    interval: 15s
+    input_series:
+      - { series: 'baton_calls_shed_total{job="baton", instance="n1", bottleneck="app"}', values: '0+100x40' }
+      - { series: 'baton_calls_shed_total{job="baton", instance="n1", bottleneck="log"}', values: '7x40' }
+    alert_rule_test:
+      - { eval_time: 7m, alertname: BatonIsOverloaded, exp_alerts: [ { exp_labels: { job: baton, bottleneck: app }, exp_annotations: { summary: "Calls are refused, because they would wait too long for: app. Add capacity there; baton top shows which methods take the time." } } ] }
   - name: of three cells one is down, one has lost a voter and its backups, and one is well
     interval: 15s
     input_series:

@@ -97,6 +97,42 @@ test('a lost reply is asked for again under the same number, and the next call a
   assert.deepEqual(pick(await b.receive(REQUEST), 1, 3, 4), [2, 1, 2])
 })
 
+const shed = seq => ({ 4: { ...refusal(seq, 'overloaded', 'wait')[4], 16: 200_000 } })
+
+test('a call that an overloaded owner refuses needs no cancel, and pauses the next calls', async () => {
+  const { session, a } = await opened(),
+    call = session.call('m')
+  await a.receive(REQUEST)
+  a.send(shed(1))
+  await assert.rejects(call, { code: 'overloaded', retryable: true, retryAfterMs: 200 })
+  await assert.rejects(session.call('m'), { code: 'overloaded', retryable: true })
+  await pass(200)
+  assert.deepEqual(a.frames, [])
+
+  const [named, last] = [session.call('m'), ignore(session.call('m'))]
+  assert.deepEqual(pick(await a.receive(REQUEST), 1, 3), [2, undefined])
+  await a.receive(REQUEST)
+  a.send(shed(2))
+  await assert.rejects(named, { code: 'overloaded' })
+  assert.equal((await a.receive(CANCEL))[1], 2)
+  a.send(reply(3, 5))
+  await last
+})
+
+test('a call that was sent twice goes on through an overload', async () => {
+  const { session, a } = await opened(),
+    call = session.call('m')
+  await a.receive(REQUEST)
+  a.send(refusal(1, 'retry'))
+  await a.receive(REQUEST)
+  a.send(shed(1))
+  await pass(190)
+  assert.deepEqual(a.frames, [])
+  await a.receive(REQUEST)
+  a.send(reply(1, 5, '7'))
+  assert.equal(await call, 7)
+})
+
 test('all sessions share one WebSocket, and all return on the next one at once', async () => {
   const client = connect({ nodes }),
     all = []
