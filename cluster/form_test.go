@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -135,7 +136,7 @@ func TestFirstNodeFormsItsClusterItself(t *testing.T) {
 		record, err := datadir.OpenRecord(t.TempDir())
 		rig.Must(t, err)
 		c := &Cluster{cfg: Config{ID: "0000000000000002", Advertise: "h:1", Expect: 1, Join: join}, record: record}
-		c.group = group.New(group.Config{}, machine{})
+		c.group = group.New(group.Config{Clock: env.OSClock{}}, machine{})
 		resp, err := c.serveBootstrapVote(t.Context(), &wire.PledgeReq{Node: other, Servers: []string{other, c.cfg.ID}})
 		if err != nil || resp.GetGranted() != (len(join) > 0) {
 			t.Errorf("with %v to join: %v, %v", join, resp, err)

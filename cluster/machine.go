@@ -13,12 +13,13 @@ const _ = uint(fsm.EntryBytesMax - group.EntryBytesMax)
 // machine adapts the store's FSM to group.StateMachine.
 type machine struct{ *fsm.FSM }
 
-func (machine) Encode(e *wire.Entry) ([]byte, error)   { return fsm.EncodeEntry(e) }
-func (machine) EntryTime(data []byte) (uint64, bool)   { return fsm.EntryTime(data) }
-func (machine) IndexOf(r *wire.Result) uint64          { return r.GetPosition() >> store.PositionBits }
-func (machine) IsValidCommand(cmd *wire.Command) bool  { return cmd.GetKind() != nil }
-func (machine) FollowsPrevious(cmd *wire.Command) bool { return cmd.GetWrite().GetFollows() }
-func (m machine) Backlog() group.Backlog               { return group.Backlog(m.FSM.Backlog()) }
+func (machine) Encode(e *wire.Entry) ([]byte, error)    { return fsm.EncodeEntry(e) }
+func (machine) EntryTime(data []byte) (uint64, bool)    { return fsm.EntryTime(data) }
+func (machine) IndexOf(r *wire.Result) uint64           { return r.GetPosition() >> store.PositionBits }
+func (machine) IsValidCommand(cmd *wire.Command) bool   { return cmd.GetKind() != nil }
+func (machine) FollowsPrevious(cmd *wire.Command) bool  { return cmd.GetWrite().GetFollows() }
+func (machine) WrittenSession(cmd *wire.Command) string { return cmd.GetWrite().GetSession() }
+func (m machine) Backlog() group.Backlog                { return group.Backlog(m.FSM.Backlog()) }
 
 func (machine) Noop() *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}

@@ -64,6 +64,9 @@ type Commands interface {
 	IsValidCommand(cmd *wire.Command) bool
 	// FollowsPrevious reports whether cmd must be in the same entry as the command before it.
 	FollowsPrevious(cmd *wire.Command) bool
+	// WrittenSession returns the id of the session if cmd is a session's write, and otherwise "". Only such commands may
+	// wait for the beat.
+	WrittenSession(cmd *wire.Command) string
 	// Noop returns a new command that only advances the log.
 	Noop() *wire.Command
 	// FollowersAwait reports whether some follower is waiting for cmd to be applied to its own replica. The leader then

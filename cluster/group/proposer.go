@@ -71,7 +71,10 @@ type proposer struct {
 	pause time.Duration
 	// paused is the timer of the backoff in progress, or nil. No batch is started while it is set.
 	paused env.Timer
-	closed bool
+	beat   beat
+	// beatTimer calls startBatch when the beat is due. It is nil unless it is pending.
+	beatTimer env.Timer
+	closed    bool
 	// jobs runs the goroutines that send batches and call the proposals' callbacks.
 	jobs   gopool.Pool
 	timers sync.WaitGroup
@@ -84,6 +87,7 @@ type proposer struct {
 func newProposer(clock env.Clock, t Timings, classifier Commands) *proposer {
 	p := &proposer{id: rand.Uint64(), clock: clock, classifier: classifier, call: t.Forward, batches: t.Batches, expedite: func() {}}
 	p.route = newRoute(0, "")
+	p.beat = newBeat(clock.Now())
 	return p
 }
 
@@ -133,6 +137,11 @@ func (p *proposer) enqueueProposal(cmds []*wire.Command, done func([]*wire.Resul
 	if err := p.queue.add(g); err != nil {
 		return err
 	}
+	for _, c := range cmds {
+		if session := p.classifier.WrittenSession(c); session != "" {
+			p.beat.noteWrite(session, g.since)
+		}
+	}
 	p.startBatch()
 	return nil
 }
@@ -151,10 +160,36 @@ func (p *proposer) startBatch() {
 	if p.inflight > 0 && p.route.isLocal() && p.queue.waiting < p.recent/2 && p.queue.waitingBytes < wire.EntryBytesMax {
 		return
 	}
+	if p.holdForBeat() {
+		return
+	}
 	p.inflight++
 	p.gathering = true
 	r := p.route
 	p.jobs.Go(func() { p.sendBatch(r) })
+}
+
+// holdForBeat reports whether the next batch must wait for the beat, and then makes sure that a timer starts it. Only
+// the leader waits, so that no write waits twice. The caller holds p.mu.
+//
+// A batch may start before the timer fires, such as for a command that must not wait, or for a new leader. The timer
+// is then harmless, because startBatch decides anew.
+func (p *proposer) holdForBeat() bool {
+	if !p.route.isLocal() || !p.queue.mayWaitForBeat() {
+		return false
+	}
+	delay := p.beat.delayEntry(p.clock.Now())
+	if delay > 0 && p.beatTimer == nil {
+		p.timers.Add(1)
+		p.beatTimer = p.clock.AfterFunc(delay, func() {
+			defer p.timers.Done()
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.beatTimer = nil
+			p.startBatch()
+		})
+	}
+	return delay > 0
 }
 
 // maySendBulk reports whether another bulk batch (a batch of large commands) may be sent now. A follower may have
@@ -199,6 +234,7 @@ func (p *proposer) gatherBatch(r *route) *batch {
 		p.bulkInFlight++
 	}
 	b.term, b.round = r.term, p.round
+	p.beat.noteEntry(b.arrivalGap(), p.clock.Now())
 	p.recent = max(b.commands, p.recent-p.recent/8)
 	p.startBatch()
 	return b
@@ -388,6 +424,10 @@ func (p *proposer) stop() {
 	if p.paused != nil && p.paused.Stop() {
 		p.timers.Done()
 		p.paused = nil
+	}
+	if p.beatTimer != nil && p.beatTimer.Stop() {
+		p.timers.Done()
+		p.beatTimer = nil
 	}
 	told := p.queue.takeAll()
 	p.mu.Unlock()

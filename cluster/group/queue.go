@@ -91,6 +91,11 @@ func (b *batch) commandList() []*wire.Command {
 	return cmds
 }
 
+// arrivalGap returns the time between the arrivals of the batch's first and last proposal.
+func (b *batch) arrivalGap() time.Duration {
+	return b.units[len(b.units)-1].g.since - b.units[0].g.since
+}
+
 // followersAwait reports whether the batch has a command that some follower is waiting to apply, so that the leader
 // should announce the commit at once; see Commands.FollowersAwait.
 func (b *batch) followersAwait(classifier Commands) bool {
@@ -192,6 +197,21 @@ func (q *queue) empty() bool { return !q.hasBatch(true) }
 // ignored.
 func (q *queue) hasBatch(mayBeBulk bool) bool {
 	return len(q.light) > 0 || mayBeBulk && len(q.bulk) > 0
+}
+
+// mayWaitForBeat reports whether the waiting commands are few and small, and are all writes of sessions.
+func (q *queue) mayWaitForBeat() bool {
+	if q.waiting >= beatCommandsMax || len(q.bulk) > 0 {
+		return false
+	}
+	for _, u := range q.light {
+		for _, c := range u.g.cmds[u.from:u.to] {
+			if u.g.classifier.WrittenSession(c) == "" {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // commandsMax is how many commands a batch may hold.

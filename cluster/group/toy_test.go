@@ -32,9 +32,10 @@ func toyCommand(word string) *wire.Command {
 
 func toyWord(cmd *wire.Command) string { return cmd.GetLocate().GetSession() }
 
-func (*toy) IsValidCommand(cmd *wire.Command) bool  { return cmd.GetKind() != nil }
-func (*toy) FollowsPrevious(cmd *wire.Command) bool { return strings.HasPrefix(toyWord(cmd), "+") }
-func (*toy) Noop() *wire.Command                    { return toyCommand("") }
+func (*toy) IsValidCommand(cmd *wire.Command) bool   { return cmd.GetKind() != nil }
+func (*toy) FollowsPrevious(cmd *wire.Command) bool  { return strings.HasPrefix(toyWord(cmd), "+") }
+func (*toy) WrittenSession(cmd *wire.Command) string { return cmd.GetWrite().GetSession() }
+func (*toy) Noop() *wire.Command                     { return toyCommand("") }
 func (*toy) FollowersAwait(cmd *wire.Command, forwarded bool) bool {
 	return forwarded && toyWord(cmd) == ""
 }
