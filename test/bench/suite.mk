@@ -58,7 +58,7 @@ COMMIT ?= HEAD
 NEW    ?=
 
 .PHONY: bench-against
-bench-against: ## the working tree, or NEW=…, beside COMMIT=HEAD: writes, HTTP calls, a move, a drain, a failover, Apply's instructions; flags in PEER="-turns 3"
+bench-against: ## the working tree, or NEW=…, beside COMMIT=HEAD (commits or programs): idle nodes, writes, HTTP calls, a move, a drain, a failover, Apply's instructions; flags in PEER="-turns 3"
 	@$(MAKE) -s sdk >&2
 	@$(GO) run ./test/bench/against -old '$(COMMIT)' -new '$(NEW)' $(PEER)
 

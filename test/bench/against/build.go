@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/baton-cluster/baton/test/bench/counter"
@@ -16,39 +17,71 @@ import (
 // build holds the programs of one revision.
 type build struct {
 	name        string // new or old
-	revision    string // empty: the working tree
+	revision    string // a commit, or the path of a program; empty: the working tree
+	prebuilt    bool   // revision is a path
 	description string
 	root        string // the repository
 	dir         string // a temporary directory for all files
 	source      string // the revision's files
 	program     string // baton
-	script      string // the counter's app, or empty without Node.js
+	script      string // the counter's app, or empty if it is not needed or Node.js is missing
 }
 
-// prepare checks the revision out into dir, and builds it.
+// prepare builds the revision in dir, unless it is a program already.
 func (b *build) prepare(ctx context.Context, dir string) (err error) {
 	b.dir = dir
-	b.program = filepath.Join(dir, "baton")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
 	if b.root, err = runCommand(ctx, ".", "git", "rev-parse", "--show-toplevel"); err != nil {
 		return err
 	}
-	if b.revision == "" {
-		b.source = b.root
-		b.description = "the working tree"
-	} else if err := b.checkOut(ctx); err != nil {
-		return err
+	if isProgram(b.revision) {
+		err = b.adoptProgram()
+	} else {
+		err = b.compile(ctx)
 	}
-	// With -trimpath, the build cache serves each temporary directory.
-	if _, err := runCommand(ctx, b.source, "go", "build", "-trimpath", "-o", b.program, "./cmd/baton"); err != nil {
+	if err != nil || !slices.Contains(*selected, "http") {
 		return err
 	}
 	b.script, err = counter.Bundle(ctx, b.root, b.source, dir)
 	if errors.Is(err, counter.ErrNoSDK) {
 		return nil
 	}
+	return err
+}
+
+// isProgram reports whether revision is the path of a file. As in a shell, such a path has a slash.
+func isProgram(revision string) bool {
+	info, err := os.Stat(revision)
+	return err == nil && info.Mode().IsRegular() && strings.Contains(revision, "/")
+}
+
+// adoptProgram takes a program that was built before. If it lies in the folder bin of a checkout, the SDK is that
+// checkout's, and otherwise the working tree's.
+func (b *build) adoptProgram() (err error) {
+	if b.program, err = filepath.Abs(b.revision); err != nil {
+		return err
+	}
+	b.prebuilt = true
+	b.source = filepath.Dir(filepath.Dir(b.program))
+	if _, err := os.Stat(filepath.Join(b.source, "sdk/typescript/src")); err != nil {
+		b.source = b.root
+	}
+	b.description = fmt.Sprintf("%s, with the SDK in %s", b.program, b.source)
+	return nil
+}
+
+func (b *build) compile(ctx context.Context) error {
+	if b.revision == "" {
+		b.source = b.root
+		b.description = "the working tree"
+	} else if err := b.checkOut(ctx); err != nil {
+		return err
+	}
+	b.program = filepath.Join(b.dir, "baton")
+	// With -trimpath, the build cache serves each temporary directory.
+	_, err := runCommand(ctx, b.source, "go", "build", "-trimpath", "-o", b.program, "./cmd/baton")
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -32,6 +33,10 @@ var (
 func compareInstructions(ctx context.Context, r *harness.Run, builds []*build) error {
 	if _, err := exec.LookPath("valgrind"); err != nil {
 		r.Note("SKIPPED apply: valgrind is not installed")
+		return nil
+	}
+	if slices.ContainsFunc(builds, func(b *build) bool { return b.prebuilt }) {
+		r.Note("SKIPPED apply: it needs commits, not programs")
 		return nil
 	}
 	var sides []harness.Side

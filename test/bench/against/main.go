@@ -1,47 +1,44 @@
-// Command against compares two commits of Baton, from release 0.3.0 on. It builds both, runs three nodes of each, and
-// lets them take turns. Run it with `make bench-against`; see ../README.md. It needs Linux and git.
+// Command against compares two builds of Baton, from release 0.3.0 on. It runs three nodes of the new build, and twice
+// three of the old, and lets the clusters take turns. Run it with `make bench-against`; see ../README.md. It needs
+// Linux and git.
 package main
 
 import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/baton-cluster/baton/test/bench/counter"
 	"github.com/baton-cluster/baton/test/bench/harness"
-	"github.com/baton-cluster/baton/test/bench/nodes"
 )
 
 var (
-	oldRevision  = flag.String("old", "HEAD", "the commit to compare with")
-	newRevision  = flag.String("new", "", "the commit to measure (default: the working tree)")
+	oldRevision  = flag.String("old", "HEAD", "the commit to compare with, or the path of a program")
+	newRevision  = flag.String("new", "", "the commit to measure, or the path of a program (default: the working tree)")
 	selected     = harness.ListFlag("ops", listBenchmarks(), defaultBenchmarks, "the benchmarks")
 	clients      = flag.Int("clients", 64, "clients under load, each with a session and one request in flight")
 	conns        = flag.Int("conns", 9, "connections that the sessions share")
 	valueBytes   = flag.Int("value-bytes", 128, "size of values")
+	rate         = flag.Int("rate", 1000, "writes a second of all clients together in the benchmark paced")
+	longTurns    = flag.Int("long-turns", 5, "replaces -turns in the benchmarks whose turns take a second or more")
 	sessionCount = flag.Int("sessions", 500, "sessions of the node that is drained or killed")
 )
 
 func main() {
-	harness.Main(harness.Options{Turns: 7, Duration: time.Second, WarmUp: 200 * time.Millisecond}, compareCommits)
-}
-
-// side is a build with its running nodes.
-type side struct {
-	*build
-	options harness.Options
-	cluster *nodes.Cluster
-	app     *counter.App // nil unless the benchmark http runs
+	harness.Main(harness.Options{Turns: 15, Duration: 300 * time.Millisecond, WarmUp: 100 * time.Millisecond}, compareCommits)
 }
 
 func compareCommits(ctx context.Context, r *harness.Run) error {
-	if *clients < 1 || *conns < 1 || *sessionCount < 1 || *valueBytes < 0 {
-		return errors.New("-clients, -conns and -sessions must be positive, and -value-bytes must not be negative")
+	if *clients < 1 || *conns < 1 || *sessionCount < 1 || *rate < 1 || *longTurns < 1 || *valueBytes < 0 {
+		return errors.New("-clients, -conns, -sessions, -rate and -long-turns must be positive, and -value-bytes must not be negative")
 	}
 	dir, err := os.MkdirTemp("", "baton-against-")
 	if err != nil {
@@ -50,7 +47,7 @@ func compareCommits(ctx context.Context, r *harness.Run) error {
 	defer os.RemoveAll(dir)
 	var builds []*build
 	for _, b := range []*build{{name: "new", revision: *newRevision}, {name: "old", revision: *oldRevision}} {
-		r.Logf("building %s", b.name)
+		r.Logf("preparing %s", b.name)
 		if err := b.prepare(ctx, filepath.Join(dir, b.name)); err != nil {
 			return err
 		}
@@ -65,25 +62,17 @@ func compareCommits(ctx context.Context, r *harness.Run) error {
 	if slices.Equal(*selected, []string{"apply"}) {
 		return nil
 	}
-	return compareNodes(ctx, r, builds)
+	return compareNodes(ctx, r, builds[0], builds[1])
 }
 
-func compareNodes(ctx context.Context, r *harness.Run, builds []*build) error {
-	var sides []*side
-	for _, b := range builds {
-		cluster, err := nodes.Start(ctx, b.program, filepath.Join(b.dir, "nodes"), "lan")
-		if err != nil {
-			return err
+// compareNodes runs the old build twice. The difference between these two clusters is the noise of the run.
+func compareNodes(ctx context.Context, r *harness.Run, newBuild, oldBuild *build) error {
+	sides := []*side{{name: "new", build: newBuild}, {name: "old", build: oldBuild}, {name: "control", build: oldBuild}}
+	for _, s := range sides {
+		defer s.close()
+		if err := s.start(ctx, r.Options); err != nil {
+			return fmt.Errorf("starting %s: %w", s.name, err)
 		}
-		defer cluster.Close()
-		s := &side{build: b, options: r.Options, cluster: cluster}
-		if b.script != "" && slices.Contains(*selected, "http") {
-			if s.app, err = counter.StartApp(ctx, cluster.Cluster, b.script); err != nil {
-				return err
-			}
-			defer s.app.Close()
-		}
-		sides = append(sides, s)
 	}
 	for _, b := range benchmarks {
 		if !slices.Contains(*selected, b.name) {
@@ -93,21 +82,37 @@ func compareNodes(ctx context.Context, r *harness.Run, builds []*build) error {
 			r.Note("SKIPPED http: %v", counter.ErrNoSDK)
 			continue
 		}
-		var turns []harness.Side
-		for _, s := range sides {
-			turns = append(
-				turns,
-				harness.Side{Name: s.name, Turn: func(ctx context.Context) (harness.Figures, error) { return b.turn(s, ctx) }},
-			)
-		}
-		if err := r.Compare(ctx, b.name, turns...); err != nil {
+		if err := b.compare(ctx, r, sides); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-var defaultBenchmarks = strings.Fields("apply put http move drain failover")
+// compare sets the benchmark up on all sides, and lets them take turns.
+func (b benchmark) compare(ctx context.Context, r *harness.Run, sides []*side) error {
+	compared := make([]harness.Side, len(sides))
+	var group errgroup.Group
+	for i, s := range sides {
+		defer s.endBenchmark()
+		compared[i].Name = s.name
+		group.Go(func() (err error) {
+			if compared[i].Turn, err = b.setUp(s, ctx); err != nil {
+				return fmt.Errorf("setting up %s, %s: %w", b.name, s.name, err)
+			}
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	if b.long {
+		return r.CompareTurns(ctx, b.name, *longTurns, compared...)
+	}
+	return r.Compare(ctx, b.name, compared...)
+}
+
+var defaultBenchmarks = strings.Fields("apply idle idleclients put paced put1 http move drain failover")
 
 func listBenchmarks() []string {
 	names := []string{"apply"}

@@ -163,14 +163,11 @@ func (s *side) failOverWithCallers(ctx context.Context, n int) (harness.Figures,
 		return nil, err
 	}
 	victim := sessions.Nodes[nodes.Follower]
-	survivors := harness.ProcessorMeter(
-		"node",
-		sessions.Nodes[nodes.Leader].Process.PID(),
-		sessions.Nodes[nodes.OtherFollower].Process.PID(),
-	)
+	survivors := []int{sessions.Nodes[nodes.Leader].Process.PID(), sessions.Nodes[nodes.OtherFollower].Process.PID()}
+	meters := []harness.Meter{harness.ProcessorMeter("node", survivors...), harness.ClientMeter(), harness.SleepMeter("node", survivors...)}
 	s.cluster.SetUnreachable(victim.Name, true)
 	var served harness.Histogram
-	costs, err := harness.PerOperation(ctx, []harness.Meter{survivors, harness.ClientMeter()}, func() (int, error) {
+	costs, err := harness.PerOperation(ctx, meters, func() (int, error) {
 		killed := time.Now()
 		victim.Process.Kill()
 		_, err := harness.Load{Clients: n, Do: func(ctx context.Context, i int) error {

@@ -77,6 +77,36 @@ func TestRatiosPairTurns(t *testing.T) {
 	}
 }
 
+// TestControlShowsNoise: the quartiles ignore the control's one wild turn.
+func TestControlShowsNoise(t *testing.T) {
+	b := benchmark{Name: "put", Sides: []string{"new", "old", "control"}}
+	for _, again := range []float64{90, 100, 100, 110, 500} {
+		b.addRound([]Figures{{{"cpu", 80}}, {{"cpu", 100}}, {{"cpu", again}}})
+	}
+	var text strings.Builder
+	b.writeTable(&text)
+	want := "put new old ratio old beside itself cpu 80.0 (80.0 to 80.0) 100 (100 to 100) 0.80 (0.80 to 0.80) 1.00 (1.00 to 1.10)"
+	if got := strings.Join(strings.Fields(text.String()), " "); got != want {
+		t.Errorf("the table is\n%s", &text)
+	}
+}
+
+func TestFirstMeterOmitsTheCostOfOthers(t *testing.T) {
+	spent := 0.0
+	cheap := func(context.Context) (Figures, error) { return Figures{{"inner", spent}}, nil }
+	costly := func(context.Context) (Figures, error) {
+		spent += 100
+		return Figures{{"outer", spent}}, nil
+	}
+	got, err := PerOperation(t.Context(), []Meter{cheap, costly}, func() (int, error) {
+		spent += 6
+		return 2, nil
+	})
+	if err != nil || !slices.Equal(got, Figures{{"inner_per_op", 3}, {"outer_per_op", 53}}) {
+		t.Errorf("%v: %v", got, err)
+	}
+}
+
 func TestLoadWithRateCountsTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stall := 500 * time.Millisecond
@@ -130,6 +160,9 @@ func TestSystemFiles(t *testing.T) {
 			t.Errorf("the parent in %q is %d", stat, got)
 		}
 	}
+	if got := parseSleeps([]byte("Name:\tbaton\nnonvoluntary_ctxt_switches:\t5\nvoluntary_ctxt_switches:\t42\n")); got != 42 {
+		t.Errorf("%d sleeps, want 42", got)
+	}
 	mounts := "/dev/a / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n"
 	for dir, want := range map[string]string{"/tmp": "tmpfs", "/tmp/x": "tmpfs", "/tmpx": "ext4"} {
 		if got := fileSystem(mounts, dir); got != want {
@@ -141,6 +174,9 @@ func TestSystemFiles(t *testing.T) {
 	}
 	if _, err := ProcessorTime(os.Getpid()); err != nil {
 		t.Error(err)
+	}
+	if sleeps, err := countSleeps(os.Getpid()); err != nil || sleeps == 0 {
+		t.Errorf("%d sleeps: %v", sleeps, err)
 	}
 	if !slices.Contains(findChildren([]int{os.Getppid()}), os.Getpid()) {
 		t.Error("this process is no child of its parent")

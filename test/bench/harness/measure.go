@@ -3,6 +3,8 @@ package harness
 import (
 	"context"
 	"errors"
+	"iter"
+	"slices"
 )
 
 // Figure is one number that a turn has measured. Its name ends with its unit, such as p99_us.
@@ -40,9 +42,10 @@ func (o Options) Measure(ctx context.Context, load Load, meters ...Meter) (Figur
 	return append(figures, costs...), nil
 }
 
-// PerOperation returns how much each counter of the meters rises for one of the operations that work does.
+// PerOperation returns how much each counter of the meters rises for one of the operations that work does. The first
+// meter is read last before the work and first after it, so that it does not count what the other meters cost.
 func PerOperation(ctx context.Context, meters []Meter, work func() (operations int, err error)) (Figures, error) {
-	before, err := readMeters(ctx, meters)
+	before, err := readMeters(ctx, meters, slices.Backward)
 	if err != nil {
 		return nil, err
 	}
@@ -53,20 +56,20 @@ func PerOperation(ctx context.Context, meters []Meter, work func() (operations i
 	if operations == 0 {
 		return nil, errors.New("no operation was measured: raise -duration")
 	}
-	figures, err := readMeters(ctx, meters)
+	figures, err := readMeters(ctx, meters, slices.All)
 	for i, f := range figures {
 		figures[i] = Figure{f.Name + "_per_op", (f.Value - before[i].Value) / float64(operations)}
 	}
 	return figures, err
 }
 
-func readMeters(ctx context.Context, meters []Meter) (all Figures, err error) {
-	for _, read := range meters {
-		figures, err := read(ctx)
-		if err != nil {
+// readMeters reads the meters in the given order, and returns their figures in the order of the slice.
+func readMeters(ctx context.Context, meters []Meter, order func([]Meter) iter.Seq2[int, Meter]) (_ Figures, err error) {
+	figures := make([]Figures, len(meters))
+	for i, read := range order(meters) {
+		if figures[i], err = read(ctx); err != nil {
 			return nil, err
 		}
-		all = append(all, figures...)
 	}
-	return all, nil
+	return slices.Concat(figures...), nil
 }

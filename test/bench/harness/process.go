@@ -57,6 +57,40 @@ func meterProcesses(name string, pids []int) Meter {
 	}
 }
 
+// SleepMeter counts how often the threads of processes and of their present children have gone to sleep, as
+// NAME_sleeps. These are the voluntary context switches. They include the threads of Go's runtime, which pprof omits.
+func SleepMeter(name string, pids ...int) Meter {
+	pids = slices.Concat(pids, findChildren(pids))
+	return func(context.Context) (Figures, error) {
+		sum := 0
+		for _, pid := range pids {
+			sleeps, err := countSleeps(pid)
+			if err != nil {
+				return nil, err
+			}
+			sum += sleeps
+		}
+		return Figures{{name + "_sleeps", float64(sum)}}, nil
+	}
+}
+
+// countSleeps adds up the threads that a process has now. Go's threads rarely end.
+func countSleeps(pid int) (sum int, err error) {
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	for _, thread := range threads {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/status", pid, thread.Name())) // empty if the thread has ended
+		sum += parseSleeps(status)
+	}
+	return sum, err
+}
+
+// parseSleeps returns the voluntary context switches in a thread's file status, or 0.
+func parseSleeps(status []byte) (sleeps int) {
+	_, rest, _ := bytes.Cut(status, []byte("\nvoluntary_ctxt_switches:"))
+	_, _ = fmt.Sscan(string(rest), &sleeps)
+	return sleeps
+}
+
 func findChildren(parents []int) (children []int) {
 	dirs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range dirs {

@@ -32,6 +32,8 @@ type row struct {
 	// Ratio pairs the turns that followed each other, because a machine's speed changes less between neighbours than
 	// from minute to minute.
 	Ratio spread `json:"ratio,omitzero"`
+	// Noise is the same ratio for the control, which would be 1 on a perfect machine.
+	Noise spread `json:"noise,omitzero"`
 }
 
 // spread is a figure over turns. It has no turns for a side that lacks the figure.
@@ -39,6 +41,8 @@ type spread struct {
 	Median float64   `json:"median"`
 	Min    float64   `json:"min"`
 	Max    float64   `json:"max"`
+	Q1     float64   `json:"q1"` // the lower quartile
+	Q3     float64   `json:"q3"` // the upper quartile
 	Turns  []float64 `json:"turns"`
 }
 
@@ -49,16 +53,22 @@ func (s *spread) add(value float64) {
 	s.Median = (sorted[(n-1)/2] + sorted[n/2]) / 2
 	s.Min = sorted[0]
 	s.Max = sorted[n-1]
+	s.Q1 = sorted[n/4]
+	s.Q3 = sorted[n-1-n/4]
 }
 
-func (s spread) String() string {
+func (s spread) String() string { return s.format(s.Min, s.Max) }
+
+func (s spread) withQuartiles() string { return s.format(s.Q1, s.Q3) }
+
+func (s spread) format(low, high float64) string {
 	switch len(s.Turns) {
 	case 0:
 		return "-"
 	case 1:
 		return formatNumber(s.Median)
 	}
-	return fmt.Sprintf("%s (%s to %s)", formatNumber(s.Median), formatNumber(s.Min), formatNumber(s.Max))
+	return fmt.Sprintf("%s (%s to %s)", formatNumber(s.Median), formatNumber(low), formatNumber(high))
 }
 
 // formatNumber shows at least three significant digits of a number from 1.
@@ -72,17 +82,31 @@ func formatNumber(v float64) string {
 	return fmt.Sprintf("%.2f", v)
 }
 
+// The places of the sides in a benchmark; see Run.Compare.
+const (
+	subject = iota
+	baseline
+	control
+)
+
 // addRound adds one turn of each side.
 func (b *benchmark) addRound(round []Figures) {
-	first := map[string]float64{}
+	base := map[string]float64{}
+	if len(round) > baseline {
+		for _, f := range round[baseline] {
+			base[f.Name] = f.Value
+		}
+	}
 	for side, figures := range round {
 		for _, f := range figures {
 			r := b.findRow(f.Name)
 			r.Sides[side].add(f.Value)
-			if side == 0 {
-				first[f.Name] = f.Value
-			} else if value, ok := first[f.Name]; ok && len(round) == 2 && f.Value != 0 {
-				r.Ratio.add(value / f.Value)
+			switch divisor := base[f.Name]; {
+			case divisor == 0:
+			case side == subject:
+				r.Ratio.add(f.Value / divisor)
+			case side == control:
+				r.Noise.add(f.Value / divisor)
 			}
 		}
 	}
@@ -125,19 +149,33 @@ func (r report) writeTables(w io.Writer) {
 	for _, note := range r.Notes {
 		fmt.Fprintln(w, note)
 	}
-	fmt.Fprintln(w, "Each figure is the median of the turns (least to most). Ratios are taken turn by turn.")
+	fmt.Fprintln(w, "Each figure is the median of the turns (least to most). Ratios are taken turn by turn: median (quartiles).")
 	for _, b := range r.Benchmarks {
-		table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-		fmt.Fprintf(table, "\n%s\t%s\tratio\n", b.Name, strings.Join(b.Sides, "\t"))
-		for _, f := range b.Figures {
-			fmt.Fprintf(table, "  %s", f.Name)
-			for _, s := range f.Sides {
-				fmt.Fprintf(table, "\t%s", s)
-			}
-			fmt.Fprintf(table, "\t%s\n", f.Ratio)
-		}
-		_ = table.Flush()
+		b.writeTable(w)
 	}
+}
+
+// writeTable shows a control only by its ratios.
+func (b benchmark) writeTable(w io.Writer) {
+	shown := min(len(b.Sides), control)
+	hasControl := len(b.Sides) > control
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(table, "\n%s\t%s\tratio", b.Name, strings.Join(b.Sides[:shown], "\t"))
+	if hasControl {
+		fmt.Fprintf(table, "\t%s beside itself", b.Sides[baseline])
+	}
+	for _, f := range b.Figures {
+		fmt.Fprintf(table, "\n  %s", f.Name)
+		for _, s := range f.Sides[:shown] {
+			fmt.Fprintf(table, "\t%s", s)
+		}
+		fmt.Fprintf(table, "\t%s", f.Ratio.withQuartiles())
+		if hasControl {
+			fmt.Fprintf(table, "\t%s", f.Noise.withQuartiles())
+		}
+	}
+	fmt.Fprintln(table)
+	_ = table.Flush()
 }
 
 // formatBenchstat returns each figure of each turn as a line of a Go benchmark.

@@ -100,18 +100,21 @@ type Side struct {
 	Turn func(context.Context) (Figures, error)
 }
 
-// Compare lets the sides take turns, and adds their figures to the report. With two sides, the report has the ratios
-// of the first to the second. Each side goes first in every other round, so that a drift favours neither.
+// Compare lets the sides take turns, and adds their figures to the report, with the ratios of the first side to the
+// second. The order is reversed in every other round, so that a drift favours no side.
+//
+// A third side is the control: another instance of the second. Its ratios to the second show the noise of the run.
 func (r *Run) Compare(ctx context.Context, name string, sides ...Side) error {
-	return r.compare(ctx, name, r.Turns, sides)
+	return r.CompareTurns(ctx, name, r.Turns, sides...)
 }
 
 // CompareOnce is Compare with one turn, for figures that do not depend on the machine's speed.
 func (r *Run) CompareOnce(ctx context.Context, name string, sides ...Side) error {
-	return r.compare(ctx, name, 1, sides)
+	return r.CompareTurns(ctx, name, 1, sides...)
 }
 
-func (r *Run) compare(ctx context.Context, name string, turns int, sides []Side) error {
+// CompareTurns is Compare with a number of turns other than -turns.
+func (r *Run) CompareTurns(ctx context.Context, name string, turns int, sides ...Side) error {
 	b := benchmark{Name: name}
 	for _, side := range sides {
 		b.Sides = append(b.Sides, side.Name)

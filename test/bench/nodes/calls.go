@@ -57,10 +57,15 @@ func (c *Cluster) MeasureCalls(ctx context.Context, o harness.Options, p Placeme
 		return nil, err
 	}
 	defer sessions.Close()
-	if err := sessions.ForEach(func(s *baton.Session) error { return Put(ctx, s, value) }); err != nil {
+	load, err := sessions.PrepareLoad(ctx, call, value)
+	if err != nil {
 		return nil, err
 	}
-	return o.Measure(ctx, harness.Load{Clients: p.Sessions, Do: func(ctx context.Context, i int) error {
-		return call(ctx, sessions.All[i], value)
-	}}, c.Meters()...)
+	return o.Measure(ctx, load, c.Meters()...)
+}
+
+// PrepareLoad writes value to each session, and returns the load in which each session is called without a pause.
+func (s *Sessions) PrepareLoad(ctx context.Context, call Call, value []byte) (harness.Load, error) {
+	load := harness.Load{Clients: len(s.All), Do: func(ctx context.Context, i int) error { return call(ctx, s.All[i], value) }}
+	return load, s.ForEach(func(session *baton.Session) error { return Put(ctx, session, value) })
 }

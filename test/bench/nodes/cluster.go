@@ -59,18 +59,22 @@ func (c *Cluster) Roles(ctx context.Context) ([]*localcluster.Node, error) {
 
 // ProcessorMeter counts the processor time of the nodes that are running.
 func (c *Cluster) ProcessorMeter() harness.Meter {
-	var pids []int
+	return harness.ProcessorMeter("node", c.listPIDs()...)
+}
+
+func (c *Cluster) listPIDs() (pids []int) {
 	for _, n := range c.Nodes {
 		if !n.Process.Ended() {
 			pids = append(pids, n.Process.PID())
 		}
 	}
-	return harness.ProcessorMeter("node", pids...)
+	return pids
 }
 
-// Meters count the processor time of the nodes and of this process, the synced writes of all logs, and the log's entries.
+// Meters count the processor time of the nodes and of this process, the nodes' sleeps, the synced writes of all logs,
+// and the log's entries.
 func (c *Cluster) Meters() []harness.Meter {
-	return []harness.Meter{c.ProcessorMeter(), harness.ClientMeter(), c.readLogCounters}
+	return []harness.Meter{c.ProcessorMeter(), harness.ClientMeter(), harness.SleepMeter("node", c.listPIDs()...), c.readLogCounters}
 }
 
 func (c *Cluster) readLogCounters(ctx context.Context) (harness.Figures, error) {
