@@ -44,7 +44,9 @@ type beat struct {
 }
 
 // newBeat returns a beat that is off.
-func newBeat(now time.Duration) beat { return beat{windowEnd: now, restEnd: now, busyEnd: now, next: now} }
+func newBeat(now time.Duration) beat {
+	return beat{windowEnd: now, restEnd: now, busyEnd: now, next: now}
+}
 
 // noteWrite records that a write of a session has arrived.
 func (b *beat) noteWrite(session string, now time.Duration) {

@@ -214,7 +214,7 @@ func (b *batch) propose(done func([]*wire.Result, error)) {
 // It also notes how long the log takes to answer, which reveals an outage or an overload.
 func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	w.progress.beginProposal(w.cfg.Clock.Now())
-	place := w.shedder.log.Enter()
+	place := w.shedder.log.Enter(len(cmds))
 	w.cfg.Log.Propose(cmds, func(res []*wire.Result, err error) {
 		w.shedder.log.Pass(place)
 		w.progress.endProposal(w.cfg.Clock.Now(), err == nil)

@@ -27,7 +27,7 @@ const (
 func (b Bottleneck) String() string { return [...]string{"log", "processors", "app"}[b] }
 
 const (
-	// logFloor is the floor of the queue of proposals; see overload.NewQueue. It is high, because a log with a slow disk
+	// logFloor is the floor of the queue of proposed commands; see overload.NewQueue. It is high, because a log with a slow disk
 	// or distant voters commits as many commands as a fast one, only in larger entries.
 	logFloor = 256
 	// shedNoticeTime is how long after its last refusal a bottleneck is reported as overloaded.

@@ -15,7 +15,7 @@ func (w *world) overload() (end func()) {
 	synctest.Wait()
 	var now time.Duration
 	q := overload.NewQueue(func() time.Duration { return now }, 0)
-	first, last := q.Enter(), q.Enter()
+	first, last := q.Enter(1), q.Enter(1)
 	now += 2 * overload.Target
 	q.Pass(first)
 	now += overload.Interval

@@ -28,7 +28,7 @@ type runQueue struct {
 
 // enter records that a run was sent to the app.
 func (q *runQueue) enter() overload.Place {
-	place := q.Enter()
+	place := q.Enter(1)
 	q.probe()
 	return place
 }

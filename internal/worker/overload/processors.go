@@ -32,7 +32,7 @@ func NewProcessors(now func() time.Duration) *Processors {
 // Run calls a function that runs handlers, when it is their turn.
 func (p *Processors) Run(handlers func()) {
 	if p.cost.Load() > int64(costlyAfter) {
-		place := p.Enter()
+		place := p.Enter(1)
 		p.turn <- struct{}{}
 		runtime.Gosched()
 		<-p.turn

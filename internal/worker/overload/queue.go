@@ -30,9 +30,10 @@ type Queue struct {
 	now   func() time.Duration
 	floor int
 
-	mu      sync.Mutex
-	waiting []time.Duration // when each piece of work that still waits has entered, the oldest first
-	passed  Place           // the last piece of work that has stopped waiting
+	mu       sync.Mutex
+	waiting  []time.Duration // when each piece of work that still waits has entered, the oldest first
+	passed   Place           // the last piece of work that has stopped waiting
+	passedAt time.Duration
 	// isLate is set while all work that has passed since lateSince was late.
 	isLate          bool
 	lateSince       time.Duration
@@ -49,11 +50,17 @@ func NewQueue(now func() time.Duration, floor int) *Queue {
 	return &Queue{now: now, floor: floor}
 }
 
-// Enter records that a piece of work begins to wait.
-func (q *Queue) Enter() Place {
+// Enter records that n pieces of work begin to wait, and returns the place of the last.
+func (q *Queue) Enter(n int) Place {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.waiting = append(q.waiting, q.now())
+	now := q.now()
+	if len(q.waiting) == 0 && now-q.passedAt > Target {
+		q.isLate = false // the bottleneck has been idle
+	}
+	for range n {
+		q.waiting = append(q.waiting, now)
+	}
 	return q.passed + Place(len(q.waiting))
 }
 
@@ -66,11 +73,11 @@ func (q *Queue) Pass(place Place) {
 	}
 	n, now := int(place-q.passed), q.now()
 	wasLate := q.isLate
-	q.isLate = now-q.waiting[n-1] > Target && n < len(q.waiting)
+	q.isLate = now-q.waiting[n-1] > Target
 	if q.isLate && !wasLate {
 		q.lateSince = now
 	}
-	q.passed = place
+	q.passed, q.passedAt = place, now
 	q.shares.served += float64(n)
 	if n == len(q.waiting) {
 		q.waiting = q.waiting[:0] // keeps the memory

@@ -42,7 +42,7 @@ func (s *server) call(caller string) {
 	}
 	s.freeAt = max(s.freeAt, s.now) + s.cost
 	s.longestWait = max(s.longestWait, s.freeAt-s.now)
-	s.jobs = append(s.jobs, job{s.Enter(), s.freeAt, caller})
+	s.jobs = append(s.jobs, job{s.Enter(1), s.freeAt, caller})
 }
 
 // run lets time pass, while each caller makes the given number of calls a second.

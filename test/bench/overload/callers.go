@@ -40,7 +40,7 @@ func listBenchmarks() (names []string) {
 }
 
 // hashRounds takes some milliseconds.
-const hashRounds = 30_000
+const hashRounds = 10_000
 
 // newApp returns the nodes' handlers.
 func newApp() *server.Mux {
