@@ -33,7 +33,7 @@ func (w *Worker) mayCrashNode(r *request) bool {
 		m := w.app.Method(r.method)
 		return m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick || r.method == wire.ResolveMethod
 	case handler.FromAlarm, handler.FromAlarmFailure, handler.FromTaskResult:
-		return r.event != nil && !r.event.timer.BelongsToApp() // the start of a task's attempt has no event
+		return r.event != nil && !r.event.timer.BelongsToApp() // a timer gets its event only when it runs
 	}
 	return !w.runsInApp(r)
 }
