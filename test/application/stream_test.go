@@ -29,19 +29,21 @@ var (
 )
 
 // serveTalk registers the stream talk. By default it counts and echoes each message, and notes its end in the journal.
-// Unless it has an open hook, which starts a task, it closes after the client's last message.
+// Unless it has an open hook, which may start a task, it closes after the client's last message.
 func serveTalk(hooks talkHooks) func(*server.Mux) {
 	if hooks.Message == nil {
 		hooks.Message = countAndEcho
 	}
 	if hooks.Open == nil && hooks.End == nil {
-		hooks.End = func(_ *server.Tx, s *talkServer) error { return s.Close() }
+		hooks.End = closeStream
 	}
 	if hooks.Close == nil {
 		hooks.Close = noteEnd
 	}
 	return func(mux *server.Mux) { server.HandleStream(mux, talk, hooks) }
 }
+
+func closeStream(_ *server.Tx, s *talkServer) error { return s.Close() }
 
 func countAndEcho(tx *server.Tx, s *talkServer, m string) error {
 	if _, err := heard.Update(tx, func(n int) int { return n + 1 }); err != nil {
@@ -532,7 +534,7 @@ func TestMessageThatIsTakenLaterHoldsOnlyItsStream(t *testing.T) {
 		return nil
 	}
 	open := func(_ *server.Tx, s *talkServer, n int) error { return s.SetData(n == 1) }
-	run(t, serveTalk(talkHooks{Open: open, Message: wait}), func(t *testing.T, a *app) {
+	run(t, serveTalk(talkHooks{End: closeStream, Open: open, Message: wait}), func(t *testing.T, a *app) {
 		s := a.open("s")
 		waiting, other := openTalk(t, s, 1), openTalk(t, s, 0)
 		sendNumbers(t, waiting, 0, 10, 0)
