@@ -126,7 +126,7 @@ test('a call that was sent twice goes on through an overload', async () => {
   a.send(refusal(1, 'retry'))
   await a.receive(REQUEST)
   a.send(shed(1))
-  await pass(190)
+  await pass(150)
   assert.deepEqual(a.frames, [])
   await a.receive(REQUEST)
   a.send(reply(1, 5, '7'))

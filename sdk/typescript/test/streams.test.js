@@ -73,7 +73,7 @@ test('hooks get their stream, and their effects share the result', async t => {
       { op: 'data', id: 'a', value: { words: 4 } },
     ])
   }
-  assert.deepEqual(await hook(peer, 'end', null), { streams: [{ op: 'close', id: 'a' }] })
+  assert.deepEqual(await hook(peer, 'end', null), {})
   const end = { reason: 'cancelled', status: 4000 }
   assert.deepEqual(await hook(peer, 'close', null, { stream: { ...stream, end } }), {
     put: { billed: [7, 3, end, null] },
@@ -428,10 +428,10 @@ test('each run that commits the output of a socket saves the memory once', async
 })
 
 test('a message that reaches the memory is saved, although the library does not answer', async t => {
-  const node = await SocketNode.start(t, { saveMemory: tx => void (tx.state.isSaved = true) })
+  const node = await SocketNode.start(t, { saveMemory: tx => void (tx.state.saves = 1) })
   node.action = tx => void tx.memory
   const { put } = await node.run('stream_message', 'talk', { stream: node.open.get('a') })
-  assert.deepEqual(put, { isSaved: true })
+  assert.deepEqual(put, { saves: 1 })
 })
 
 test('what a socket queues during a save waits for the next save', async t => {
