@@ -104,7 +104,8 @@ function runOnState(
     if (memory && type.saveMemory)
       value = andThen(value, reply => {
         const hasOutput = streams?.selectOutput()
-        const mustSave = hasOutput || streams?.feedsMemory || run.kind === 'save' || (memory.needsSave && !effects.close)
+        const mustSave =
+          hasOutput || streams?.feedsMemory || run.kind === 'save' || (memory.needsSave && !effects.close)
         return mustSave ? andThen(type.saveMemory!(tx), () => reply) : reply
       })
   } catch (thrown) {

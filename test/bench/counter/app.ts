@@ -7,7 +7,7 @@ const counter = defineSession({
     /** Keeps the thread busy for 4 ms of processor time. */
     work(tx, amount: number) {
       const used = () => process.cpuUsage().user + process.cpuUsage().system
-      for (const end = used() + 4000; used() < end; );
+      for (const end = used() + 4000; used() < end;);
       return (tx.state.total += amount)
     },
   },
