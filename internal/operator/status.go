@@ -31,7 +31,7 @@ type LocalStatus struct {
 	CallRate float64            `json:"calls_per_s,omitempty"`
 	Expected int                `json:"expected_nodes,omitempty"`
 	Links    LocalLinks         `json:"links,omitzero"`
-	// Bottlenecks names what the calls would have waited for that the node has refused lately.
+	// Bottlenecks lists what was overloaded when the node refused calls in the last ten seconds: log, processors or app.
 	Bottlenecks []string `json:"bottlenecks,omitempty"`
 	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
 	MissingHandlers []string `json:"missing_handlers,omitempty"`

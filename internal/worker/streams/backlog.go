@@ -9,7 +9,8 @@ const (
 	shedBytesMin = 256 << 10
 )
 
-// isCongested reports whether the client's messages must wait until it has read more.
+// isCongested reports whether the session holds so many answers for the client that it takes no further message of that
+// client.
 func (s *stream) isCongested() bool { return s.list.GetBytes() > wire.StreamBacklogHigh }
 
 // needsTrim reports whether the acknowledged pieces are to be deleted now. Their size is estimated from the list's

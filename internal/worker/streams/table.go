@@ -166,7 +166,8 @@ func send(to Conn, out *wire.StreamOutput) {
 	_ = to.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_StreamOutput{StreamOutput: out}}) // after an error the connection ends
 }
 
-// releaseAs notes that the stream must be released. The first reason counts.
+// releaseAs schedules the Write that deletes the stream's messages, and that closes it with the given end if it is still
+// open. If such a Write is scheduled already, its end stays.
 func (s *stream) releaseAs(end *wire.StreamEnd) { s.release = cmp.Or(s.release, end) }
 
 // Expire marks the streams for release whose clients have been absent for wire.StreamAbsenceMax. It returns the time

@@ -65,7 +65,8 @@ func compareCommits(ctx context.Context, r *harness.Run) error {
 	return compareNodes(ctx, r, builds[0], builds[1])
 }
 
-// compareNodes runs the old build twice. The difference between these two clusters is the noise of the run.
+// compareNodes runs one cluster of the new build, and two of the old build. The difference between those two is the noise
+// of the run.
 func compareNodes(ctx context.Context, r *harness.Run, newBuild, oldBuild *build) error {
 	sides := []*side{{name: "new", build: newBuild}, {name: "old", build: oldBuild}, {name: "control", build: oldBuild}}
 	for _, s := range sides {
