@@ -319,7 +319,7 @@ func (rd *read) checkCurrentOrRelease() bool {
 	return false
 }
 
-// sendRetry refuses a query with RETRY. The response names the current epoch,
+// sendRetry refuses a query with a retryable error. The response names the current epoch,
 // because a client ignores responses from epochs older than it has seen, and
 // would wait forever. s.mu is held.
 func (rd *read) sendRetry(why *wire.Error) {
