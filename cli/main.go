@@ -24,9 +24,12 @@ func init() { runtime.LockOSThread() }
 //
 // The program's nodes run the handlers of mux. With nil they run [server.KV], as in bin/baton.
 //
-// Call it early in func main: "start" executes the program again, as its own supervisor, and
-// "dev" runs it as its nodes.
+// Call it early in func main: "start" executes the program again from its beginning, in the same
+// process and as its own supervisor, and "dev" runs it as its nodes.
 func Main(mux *server.Mux, opts ...Option) {
+	if len(os.Args) > 1 && os.Args[1] == "start" {
+		quietSysmon() // before the flags are parsed, because a file that they name may be a pipe
+	}
 	o := options{mux: mux}
 	for _, apply := range opts {
 		apply(&o)
