@@ -109,6 +109,9 @@ func (c *Cluster) updateLeaseBounds(now, t time.Duration) {
 	over := c.formerVoters.settledConfig(now)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if t >= lease.TMin {
+		t = lease.Patience(t) // any worker may become idle, and then requests promises of that length
+	}
 	bound, other := p.server.NextBound(now, t)
 	if p.binding || !other && over == p.over {
 		return

@@ -50,6 +50,7 @@ func (q nodeQuery) bindAndRun(ctx context.Context) (*wire.CallResp, error) {
 			return nil, err
 		}
 		if rd != nil {
+			q.w.used.Store(true)
 			return q.run(rd)
 		}
 	}

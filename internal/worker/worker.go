@@ -201,6 +201,8 @@ type Worker struct {
 	// mu guards sessions. It may be locked while a session's mutex is held, but not the other way round.
 	mu       sync.RWMutex
 	sessions map[string]*session
+	// used records a use that the map of sessions does not show; see WasUsed.
+	used atomic.Bool
 
 	sources    []workSource // the kinds of work that take turns in each session's actor
 	source     *move.Source
@@ -568,6 +570,12 @@ func (w *Worker) Sessions() int {
 	return len(w.sessions)
 }
 
+// WasUsed reports whether the worker has had a session in memory, or has answered a query, at any time since the last
+// call.
+func (w *Worker) WasUsed() bool {
+	return w.used.Swap(false) || w.Sessions() > 0
+}
+
 // findSession returns a session from the worker's table, or nil.
 func (w *Worker) findSession(id string) *session {
 	w.mu.RLock()
@@ -604,6 +612,7 @@ func (w *Worker) removeSession(s *session) {
 	w.mu.Lock()
 	if w.sessions[s.id] == s {
 		delete(w.sessions, s.id)
+		w.used.Store(true)
 	}
 	w.mu.Unlock()
 }

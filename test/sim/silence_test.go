@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -109,6 +110,33 @@ func TestLostMachineIsReplacedQuickly(t *testing.T) {
 			s.net.heal()
 			s.healthy()
 		}
+	})
+}
+
+func TestOnlyIdleWorkersTakeLongLeases(t *testing.T) {
+	const shortLease = 250 * time.Millisecond
+	quietScene(t, func(s *stage) {
+		followers := s.followers()
+		idle, busy := followers[0], followers[1]
+		session := s.openAt("", busy, time.Hour)
+		before := s.status()
+		leaseOf := func(m *machine) time.Duration { return time.Duration(s.find(m).LeaseLeftUS) * time.Microsecond }
+
+		time.Sleep(incarnation.IdleAfter + time.Second)
+		if leaseOf(idle) <= shortLease || leaseOf(busy) > shortLease {
+			s.t.Errorf("the idle worker's lease has %v left, and that of a worker with a client %v", leaseOf(idle), leaseOf(busy))
+		}
+		rig.Must(s.t, s.moveTo(session, idle))
+		time.Sleep(2 * time.Second)
+		if after := s.status(); after.Detection.Fences != before.Detection.Fences {
+			s.t.Error("a change of the lease's length has caused a fence")
+		}
+		s.shapeAround(idle, cutLink, cutLink)
+		if took := s.bump(session); took > 400*time.Millisecond {
+			s.t.Errorf("the session of a worker that had been idle was served again after %v", took)
+		}
+		s.net.heal()
+		s.healthy()
 	})
 }
 

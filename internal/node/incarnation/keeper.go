@@ -49,6 +49,8 @@ type Worker interface {
 	SetIncarnation(uint64)
 	// Fenced ends the given incarnation, and reports whether it was the current one.
 	Fenced(incarnation uint64) bool
+	// WasUsed reports whether the worker has served a session at any time since the last call.
+	WasUsed() bool
 }
 
 // Config holds the dependencies of a Keeper. All fields but HoldNotice are required.

@@ -25,6 +25,8 @@ type renewer struct {
 	worker Worker
 	// onEnded is called when the renewer has ended the worker's incarnation.
 	onEnded func()
+	// idleness is used only by run.
+	idleness idleness
 
 	mu     sync.Mutex
 	holder lease.Holder
@@ -79,6 +81,7 @@ func wasSuspended(before, after time.Duration) bool { return after-before > leas
 func (r *renewer) run(ctx context.Context) {
 	defer r.pending.Wait()
 	slept := r.sleptTime()
+	r.idleness.lastUse = r.clock.Now()
 	for ctx.Err() == nil {
 		now := r.sleptTime()
 		if wasSuspended(slept, now) {
@@ -107,9 +110,13 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 	var t time.Duration
 	var index uint64
 	var voters []string
+	idle := r.idleness.update(r.clock.Now(), r.worker.WasUsed())
 	r.view(func(st *store.Reader) {
 		index, voters = st.Voters()
 		t = st.LeaseDuration()
+		if idle && st.FeatureLevel() >= idleLevel {
+			t = lease.Patience(t)
+		}
 	})
 	r.mu.Lock()
 	now := env.BootTime(r.clock)
@@ -119,7 +126,7 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 	}
 	r.holder.SetVoters(index, voters)
 	renewals := r.holder.NextRenewals(now, t)
-	_, holds := r.holder.Lease().TimeLeft(r.holder.Incarnation(), now)
+	left, holds := r.holder.Lease().TimeLeft(r.holder.Incarnation(), now)
 	r.mu.Unlock()
 	for _, renewal := range renewals {
 		if renewal.Server == r.id {
@@ -128,7 +135,8 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 		}
 		r.pending.Go(func() { r.sendRenewal(ctx, renewal, t, slept) })
 	}
-	if holds {
+	// A worker that has just become idle still holds a short lease, which must survive the loss of these renewals.
+	if holds && (!idle || left > t/lease.RenewalsPerLease) {
 		return t / lease.RenewalsPerLease
 	}
 	return lease.Patience(t) / lease.RenewalsPerLease / eagerFactor

@@ -122,10 +122,15 @@ func (p *Poll) State() PollState {
 		return PollWithdrawing
 	case p.isOut:
 		return PollExpired
-	case p.hasMajority(func(a response) bool { return !a.hasNoPromise() && !a.Quiet && a.earliest > p.began+p.t+pollSlack }):
+	case p.hasMajority(func(a response) bool { return !a.hasNoPromise() && !a.Quiet && p.wasRenewed(a) }):
 		return PollAlive
 	}
 	return PollRuns
+}
+
+// wasRenewed reports whether a promise was made after the poll began. An idle worker's promises last for Patience.
+func (p *Poll) wasRenewed(a response) bool {
+	return a.earliest > p.began+Patience(p.t)+pollSlack
 }
 
 // hasMajority reports whether the responses of a majority of the voters match.

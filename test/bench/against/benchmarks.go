@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/test/bench/counter"
 	"github.com/baton-cluster/baton/test/bench/harness"
 	"github.com/baton-cluster/baton/test/bench/nodes"
@@ -25,7 +26,7 @@ type benchmark struct {
 
 // benchmarks run in this order. Those that disturb the nodes come last.
 var benchmarks = []benchmark{
-	{name: "idle", setUp: withoutSetUp((*side).idle), long: true},
+	{name: "idle", setUp: (*side).idleWithoutClients, long: true},
 	{name: "idleclients", setUp: (*side).idleWithClients, long: true},
 	{name: "put", setUp: callFromAll(nodes.Put)},
 	{name: "paced", setUp: (*side).putAtRate},
@@ -94,6 +95,11 @@ func (s *side) measureLoad(load harness.Load, meters []harness.Meter) turn {
 // idle measures a cluster that gets no calls. An operation is one second, because some timers fire only that often.
 func (s *side) idle(ctx context.Context) (harness.Figures, error) {
 	return harness.PerOperation(ctx, s.cluster.Meters(), func() (int, error) { return 1, harness.Sleep(ctx, time.Second) })
+}
+
+// idleWithoutClients is idle after the nodes have noticed that nobody uses them.
+func (s *side) idleWithoutClients(ctx context.Context) (turn, error) {
+	return s.idle, harness.Sleep(ctx, incarnation.IdleAfter)
 }
 
 // idleWithClients is idle with -clients that are attached to their sessions.
