@@ -1,9 +1,20 @@
 package table
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/cespare/xxhash/v2"
+)
+
+const (
+	// pendingBytesMax bounds the memory of the spaces that an audit collects before it reads them. That suffices for
+	// about 200,000 sessions.
+	pendingBytesMax = 16 << 20
+	// pendingOverheadBytes is the memory that a pendingSpace takes beside the name of its holder.
+	pendingOverheadBytes = 56
 )
 
 // Mismatch is the error that Audit returns if a stored hash, byte count, index or sum does not agree with the rows. Its
@@ -20,13 +31,29 @@ type audit struct {
 	// excess holds a checksum for each id of an index or sum. The audit adds the entries that the rows should have
 	// produced, and subtracts the entries that the engine has. A result other than 0 is a mismatch.
 	excess [256]uint64
+
+	// pending holds the spaces whose holders have been read, and whose rows have not. Holders are ordered by their keys
+	// and spaces by their numbers, so reading each space right after its holder would jump about in the files.
+	pending                       []pendingSpace
+	pendingBytes, pendingBytesMax int
+}
+
+// pendingSpace is a space with the hash and the size that its holder records.
+type pendingSpace struct {
+	Space
+	suspended bool // see Table.Suspended
 }
 
 // Audit checks the integrity of the stored state. It recomputes the hashes, byte counts, indexes and sums from all
-// rows, in constant memory, and returns a Mismatch if the stored values differ. It calls pace with the size of each row
+// rows, in bounded memory, and returns a Mismatch if the stored values differ. It calls pace with the size of each row
 // that it reads, so that the caller can limit the rate. If pace returns an error, Audit stops and returns that error.
 func (r *Reader) Audit(pace func(bytes int) error) error {
-	a, all := &audit{r: r, pace: pace}, tally{}
+	a := &audit{r: r, pace: pace, pendingBytesMax: pendingBytesMax}
+	return a.run()
+}
+
+func (a *audit) run() error {
+	var all tally
 	for _, t := range tables {
 		if d := t.describe(); !d.inSpace {
 			if err := a.scan(Key{d.id}, func(key, value []byte) error { return a.addHolder(t, &all, key, value) }); err != nil {
@@ -34,7 +61,10 @@ func (r *Reader) Audit(pace func(bytes int) error) error {
 			}
 		}
 	}
-	if all != r.totals.tally {
+	if err := a.readPending(); err != nil {
+		return err
+	}
+	if all != a.r.totals.tally {
 		return Mismatch("the rows do not have the state's hash and size")
 	}
 	err := a.subtractDerived(expiryID, entryChecksum)
@@ -56,27 +86,54 @@ func (a *audit) scan(prefix Key, visit func(key, value []byte) error) (err error
 	return err
 }
 
-// addHolder audits one top-level row, which is a row outside any Space, and adds its hash and charged bytes to all. If
-// the row holds spaces, addHolder also audits their rows, and compares them with the hash and size that each Space
-// records.
+// addHolder audits one top-level row, which is a row outside any Space, and adds its hash and charged bytes to all. It
+// adds the spaces that the row holds to a.pending, and audits the pending spaces if they have reached their bound.
 func (a *audit) addHolder(t declared, all *tally, key, value []byte) error {
 	spaces, err := t.audit(a, nil, all, key, value, true)
+	if err != nil {
+		return err
+	}
 	for _, s := range spaces {
-		if err != nil || s.id == 0 {
-			continue
+		if s.id != 0 {
+			pending := pendingSpace{*s, t.describe().suspended}
+			pending.holder = strings.Clone(s.holder) // it may share the memory of the whole row
+			a.pending = append(a.pending, pending)
+			a.pendingBytes += len(s.holder) + pendingOverheadBytes
 		}
-		prefix, got := s.prefix(nil), tally{}
-		err = a.scan(prefix, func(full, value []byte) error {
-			inner, err := tableOf(full[len(prefix):])
-			if err != nil || !inner.describe().inSpace {
-				return Mismatch(fmt.Sprintf("the row %q belongs to no table", full))
-			}
-			_, err = inner.audit(a, s, &got, full[len(prefix):], value, !t.describe().suspended)
+	}
+	if a.pendingBytes < a.pendingBytesMax {
+		return nil
+	}
+	return a.readPending()
+}
+
+// readPending audits the pending spaces in the order of their keys, and empties the list.
+func (a *audit) readPending() error {
+	slices.SortFunc(a.pending, func(x, y pendingSpace) int { return cmp.Compare(x.id, y.id) })
+	for i := range a.pending {
+		if err := a.readSpace(&a.pending[i]); err != nil {
 			return err
-		})
-		if err == nil && got != s.tally {
-			err = Mismatch(fmt.Sprintf("the rows of %q do not have its hash and size", s.holder))
 		}
+	}
+	a.pending = a.pending[:0]
+	a.pendingBytes = 0
+	return nil
+}
+
+// readSpace audits the rows of a space, and compares them with the hash and the size that its holder records.
+func (a *audit) readSpace(s *pendingSpace) error {
+	var got tally
+	prefix := s.prefix(nil)
+	err := a.scan(prefix, func(full, value []byte) error {
+		t, err := tableOf(full[len(prefix):])
+		if err != nil || !t.describe().inSpace {
+			return Mismatch(fmt.Sprintf("the row %q belongs to no table", full))
+		}
+		_, err = t.audit(a, &s.Space, &got, full[len(prefix):], value, !s.suspended)
+		return err
+	})
+	if err == nil && got != s.tally {
+		return Mismatch(fmt.Sprintf("the rows of %q do not have its hash and size", s.holder))
 	}
 	return err
 }
