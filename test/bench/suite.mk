@@ -17,6 +17,10 @@ bench-smoke: ## every stage of a write runs a few times and counts right; no fig
 bench-scale: ## SESSIONS=1000000 and a tenth of them in one state: heap a session, cost of a write, stalls, restore
 	BATON_SCALE=$(SESSIONS) $(GO) test -run '^$$' -bench Scale -benchtime 300000x -timeout 1h ./fsm
 
+.PHONY: bench-fill
+bench-fill: ## what a new session costs one replica, up to 600,000 sessions, and their audit; flags in PEER="-sessions 200000"
+	@$(GO) run ./test/bench/fill $(PEER)
+
 .PHONY: bench-web
 bench-web: build ## Baton beside Socket.IO and centrifuge: a client while servers restart, 10,000 WebSockets, and 10,000 listeners; installs what it needs
 	cd test/bench/web && $(GO) build -o ../../../bin/bench-web .
