@@ -147,6 +147,25 @@ func TestAuditFindsChangedRowsAndIndexes(t *testing.T) {
 	}
 }
 
+// TestReadsOfANewSession: pebble is asked for the id, and for the count of sessions in its slot, which is not cached
+// yet. It is not asked for the keys of the new session.
+func TestReadsOfANewSession(t *testing.T) {
+	const (
+		sessions  = 300
+		budgetMax = 2.1 // the rest is for the first lookups in each table
+	)
+	f := populated(t, sessions, 10)
+	takeSnapshot(t, f)
+	rig.Must(t, f.Restore(openNewest(t, f)))
+	before := f.DatabaseStats().Reads
+	for i := sessions; i < 2*sessions; i++ {
+		apply(t, f, uint64(i)+2, sessionCommands(i, []byte("value"))...)
+	}
+	if reads := float64(f.DatabaseStats().Reads-before) / sessions; reads > budgetMax {
+		t.Errorf("a new session costs %.2f reads of pebble, want at most %v", reads, budgetMax)
+	}
+}
+
 func TestOutlineHasTheHashAndTheCounts(t *testing.T) {
 	f, outline := populated(t, 100, 100), store.NewOutline()
 	rig.Must(t, ReadSnapshot(bytes.NewReader(snapshotFile(t, f)), outline))

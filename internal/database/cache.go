@@ -27,20 +27,28 @@ type cache struct {
 	probe           span
 	bytes, bytesMax int
 	probed          [256]bool // see isFirstMiss
+	probedEnd       [256]bool // see isFirstAbsentKey
 }
 
 func (c *cache) reset() {
 	c.spans = btree.NewBTreeGOptions(func(a, b *span) bool { return bytes.Compare(a.end, b.end) < 0 }, btree.Options{NoLocks: true})
 	c.bytes = 0
 	clear(c.probed[:])
+	clear(c.probedEnd[:])
 }
 
 // isFirstMiss reports true once for each table after a reset.
-func (c *cache) isFirstMiss(table byte) bool {
+func (c *cache) isFirstMiss(table byte) bool { return c.setOnce(&c.probed[table]) }
+
+// isFirstAbsentKey is like isFirstMiss, for the misses of keys that pebble does not have either.
+func (c *cache) isFirstAbsentKey(table byte) bool { return c.setOnce(&c.probedEnd[table]) }
+
+// setOnce sets a flag of c, and reports whether the flag was clear.
+func (c *cache) setOnce(flag *bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	first := !c.probed[table]
-	c.probed[table] = true
+	first := !*flag
+	*flag = true
 	return first
 }
 

@@ -156,6 +156,9 @@ func (db *DB) getBelow(layers []table.Source, key []byte) ([]byte, bool) {
 	if !found {
 		value, exists = db.read(db.pebble, key)
 		db.cache.add(span{from: bytes.Clone(key), end: table.Key(key).Next(), value: value, endsInKey: exists})
+		if !exists {
+			db.probeEnd(key)
+		}
 	}
 	return value, exists
 }
@@ -170,6 +173,30 @@ func (db *DB) probe(key []byte) bool {
 	c.advance(key[:1])
 	c.close()
 	return true
+}
+
+// probeEnd lets the cache learn where the table of an absent key ends, unless the cache has learnt that before. Spaces
+// are numbered in rising order, so the lookups in the spaces of new sessions then cost no further read.
+func (db *DB) probeEnd(key []byte) {
+	if len(key) == 0 || !db.cache.isFirstAbsentKey(key[0]) {
+		return
+	}
+	empty := span{from: []byte{key[0]}, end: table.Key(key[:1]).PrefixEnd()}
+	if empty.end == nil { // a span needs an end
+		return
+	}
+	db.counters.reads.Add(1)
+	iter, err := db.pebble.NewIter(&pebble.IterOptions{LowerBound: empty.from, UpperBound: empty.end})
+	if err != nil {
+		db.abort(err)
+	}
+	if iter.Last() {
+		empty.from = table.Key(iter.Key()).Next()
+	}
+	if err := iter.Close(); err != nil { // it also returns the error of Last
+		db.abort(err)
+	}
+	db.cache.add(empty)
 }
 
 // Scan implements table.Source.

@@ -229,6 +229,37 @@ func TestEmptyTableCostsOneRead(t *testing.T) {
 	}
 }
 
+func TestKeysAboveTheLastOfATableCostNoRead(t *testing.T) {
+	const rows = 100
+	d := openDir(t, Config{FS: vfs.NewMem()})
+	db := open(t, d, filled(t, d, rows))
+	db.Get(numbered(rows))
+	before := db.Stats().Reads
+	for i := rows; i < 2*rows; i++ {
+		if _, existed := db.Swap(numbered(i), []byte("new"), nil); existed {
+			t.Fatalf("the key %d exists before it is stored", i)
+		}
+	}
+	if reads := db.Stats().Reads - before; reads != 0 {
+		t.Errorf("%d reads of pebble", reads)
+	}
+	wantKeys := func(n int) {
+		t.Helper()
+		for i := range n {
+			if _, ok := db.Get(numbered(i)); !ok {
+				t.Fatalf("the key %d of %d is missing", i, n)
+			}
+		}
+	}
+	wantKeys(2 * rows)
+
+	// A write-back moves the end of the table.
+	d.Release(must(db.Checkpoint().Wait()))
+	d.Release(must(db.Checkpoint().Wait())) // the first layer has been written by now, so Commit drops it
+	db.Commit()
+	wantKeys(2 * rows)
+}
+
 // flipBit damages the middle of the checkpoint's file with a suffix.
 func flipBit(d *Dir, c *Checkpoint, suffix string) {
 	f := c.Files[slices.IndexFunc(c.Files, func(f File) bool { return strings.HasSuffix(f.Name, suffix) })]
