@@ -65,7 +65,7 @@ func newTestPool(t *testing.T) *testPool {
 		Self:           "n1",
 		Nodes:          func() []Node { return nil },
 		View:           p.log.View,
-		Clock:          env.OSClock{},
+		Clock:          bubbleClock{began: time.Now()},
 		Log:            slog.New(slog.DiscardHandler),
 		HandlerTimeout: testHandlerTimeout,
 		Gate:           admission.NewGate(admission.Config{View: p.log.View, Clock: env.OSClock{}, Wall: time.Now}),

@@ -52,7 +52,8 @@ func (q *runQueue) probe() {
 
 // AdmitRun implements the optional method that handler.Guard.AdmitRun describes.
 func (r Router) AdmitRun(session, name string, ofStream bool, caller wire.CallerKey) time.Duration {
-	if !slices.ContainsFunc(r.Pool.connections(), func(c *conn) bool { return c.queue.IsOverloaded() }) {
+	isOverloaded := func(c *conn) bool { return c.queue.IsOverloaded() || c.turns.isOverloaded(caller) }
+	if !slices.ContainsFunc(r.Pool.connections(), isOverloaded) {
 		return 0
 	}
 	kind := kindCall
@@ -61,8 +62,24 @@ func (r Router) AdmitRun(session, name string, ofStream bool, caller wire.Caller
 	}
 	app, err := r.Pool.choose(session, kind, name)
 	if err != nil {
-		return 0 // the run reports that
+		return r.Pool.admitForSilentApp(session, caller)
 	}
 	app.conn.queue.probe()
-	return app.conn.queue.Admit(caller)
+	if wait := app.conn.queue.Admit(caller); wait > 0 {
+		return wait
+	}
+	return app.conn.turns.admit(caller)
+}
+
+// admitForSilentApp decides about a request that no app can take at present. An overloaded app may be too busy to answer
+// pings. Its requests are still refused, because they would otherwise gather, and overload it again when it returns. In
+// all other cases the request goes on, and its run reports the error.
+func (p *Pool) admitForSilentApp(session string, caller wire.CallerKey) time.Duration {
+	typ, _ := typeOf(session)
+	for _, c := range p.connections() {
+		if c.pulse.isSilent() && c.typeServing(typ, session) != nil && c.queue.IsOverloaded() {
+			return c.queue.Admit(caller)
+		}
+	}
+	return 0
 }

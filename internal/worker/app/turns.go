@@ -79,6 +79,8 @@ type share struct {
 	// passes; see refill.
 	used   time.Duration
 	usedAt time.Time
+	// backlog tells whether the user asks for more turns than the user gets.
+	backlog backlog
 }
 
 // turn is the permission to send one request of a user to the app. A user has only a few turns at a time.
@@ -102,7 +104,12 @@ func (ts *turns) take(ctx context.Context, user wire.CallerKey, isCall bool, int
 	}
 	t, place := ts.enter(user, isCall)
 	if place != nil {
-		if err := t.await(ctx, isCall, interrupted); err != nil {
+		began := time.Now()
+		err := t.await(ctx, isCall, interrupted)
+		if time.Since(began) >= callPatience {
+			ts.recordLate(t.share)
+		}
+		if err != nil {
 			ts.leave(t, place)
 			return nil, err
 		}

@@ -17,9 +17,9 @@ const (
 	Target = 100 * time.Millisecond
 	// Interval is how long all work must have been late before calls are refused.
 	Interval = 500 * time.Millisecond
-	// holdTime is how long an overload lasts after a queue was last found too long. The queue empties several times in a
+	// HoldTime is how long an overload lasts after a queue was last found too long. The queue empties several times in a
 	// second while calls are refused, and each time must not count as the end of the overload.
-	holdTime = time.Second
+	HoldTime = time.Second
 	// retryAfterMax bounds the time that a refused caller is asked to wait.
 	retryAfterMax = time.Second
 )
@@ -120,7 +120,7 @@ func (q *Queue) checkOverload(now time.Duration) bool {
 		}
 		q.shares = newShares(now)
 	}
-	q.overloadedUntil = now + holdTime
+	q.overloadedUntil = now + HoldTime
 	return true
 }
 
@@ -144,6 +144,6 @@ func (q *Queue) Admit(caller wire.CallerKey) (retryAfter time.Duration) {
 	if wait <= Target && float64(len(q.waiting)) <= q.shares.served/4 {
 		return 0
 	}
-	q.overloadedUntil = now + holdTime
+	q.overloadedUntil = now + HoldTime
 	return min(2*max(wait, Target), retryAfterMax)
 }
