@@ -25,6 +25,7 @@ func (n *Node) openGateways(context.Context) error {
 // openHTTPAPI constructs the HTTP API of the web port.
 func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 	api := httpapi.New(httpapi.Config{
+		NodeID:          n.id,
 		Sessions:        n.backend,
 		Views:           n.web.views,
 		Gate:            n.gate,

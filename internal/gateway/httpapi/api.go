@@ -55,6 +55,7 @@ type Signer interface {
 
 // Config holds the dependencies of an API. All fields are required.
 type Config struct {
+	NodeID   string
 	Sessions *backend.Caller
 	Views    *Views
 	Gate     *admission.Gate

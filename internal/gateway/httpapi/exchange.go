@@ -186,6 +186,7 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 			"Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Identity-Tag, Baton-Life, Baton-Tab, Baton-Timeout-Ms, Traceparent, Tracestate",
 		)
 		h.Set("Access-Control-Max-Age", "7200")
+		h.Set(headerNode, x.api.cfg.NodeID) // so a back end learns which node is at an address; see nameOwner
 		x.paceStranger()
 		x.write(http.StatusNoContent, nil, nil)
 		return true, nil

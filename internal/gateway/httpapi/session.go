@@ -197,6 +197,7 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 		return err
 	})
 	x.setRetryAfter(err)
+	x.nameOwner(resp.Owner)
 	if resp.Replayed {
 		x.w.Header()["Idempotent-Replayed"] = valueTrue
 	}
@@ -216,6 +217,7 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 		x.setRetryAfter(err)
 		return nil, err
 	}
+	x.nameOwner(resp.Owner)
 	x.w.Header()["Baton-Last-Push"] = []string{resp.LastPush.String()}
 	if u := x.chargeReply(resp.Payload); u.Bytes > 0 {
 		err = x.reserve(u)
@@ -224,6 +226,22 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 		err = x.caller.AwaitReply(x.ctx, admission.WorkOfReading(len(resp.Payload)))
 	}
 	return resp.Payload, err
+}
+
+// These headers have the id of the node that responds, and the id of the session's owner.
+const (
+	headerNode  = "Baton-Node"
+	headerOwner = "Baton-Owner"
+)
+
+// nameOwner tells a back end which node owns the session, so that its next request needs no relay. The headers have ids
+// and no address, so a response can never direct the back end's token to an address that its operator has not chosen.
+func (x *exchange) nameOwner(id string) {
+	if x.who.token != nil && id != "" {
+		h := x.w.Header()
+		h[headerNode] = []string{x.api.cfg.NodeID}
+		h[headerOwner] = []string{id}
+	}
 }
 
 // setRetryAfter asks the caller to wait if the session's owner has refused the request in an overload. Another node would

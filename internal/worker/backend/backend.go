@@ -118,11 +118,13 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 	}
 	seq, again, owners := c.seq.Add(1), false, ownerCount{}
 	var resp *wire.CallResp
+	var owner string
 	attempt := func(ctx context.Context) error {
 		loc, err := c.find(ctx, session)
 		if err != nil {
 			return err
 		}
+		owner = loc.GetOwner().GetWorker()
 		query := &wire.NodeCall{
 			Seq:         seq,
 			Method:      req.Method,
@@ -146,7 +148,7 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 		}
 	}
 	payload, err := outcome(resp.GetReplies()[0])
-	return Response{Payload: payload, LastPush: resp.LastPush()}, err
+	return Response{Payload: payload, LastPush: resp.LastPush(), Owner: owner}, err
 }
 
 // SessionOptions describes a new session. It has the fields of server.SessionOptions.

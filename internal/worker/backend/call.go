@@ -50,7 +50,8 @@ type call struct {
 	// sent is set if an owner may have received the call and may still run it.
 	sent    bool
 	owners  ownerCount
-	delayed bool // an attempt has failed with a retryable error, as during a failover
+	owner   string // the id of the node that got the last attempt
+	delayed bool   // an attempt has failed with a retryable error, as during a failover
 	// life identifies the session in which a call without an idempotency key may already have taken effect; it is zero
 	// before that. If the id is then opened again, or the cluster is recovered, the call is not retried, because only
 	// the original session's deduplication window can recognize the repeat (P3).
@@ -116,7 +117,8 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 		}
 		result, err := outcome(reply)
 		if reply.GetCode() != wire.Code_NO_APP || !c.awaitApp(ctx, session, &wait) {
-			return Response{Payload: result, Replayed: reply.GetReplayed(), MayHaveRun: err != nil && cl.life != wire.Life{}}, err
+			mayHaveRun := err != nil && cl.life != wire.Life{}
+			return Response{Payload: result, Replayed: reply.GetReplayed(), MayHaveRun: mayHaveRun, Owner: cl.owner}, err
 		}
 		firstSeq, lastErr = cmp.Or(firstSeq, cl.seq), err
 	}
@@ -219,6 +221,7 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 				EarlierOwners: cl.owners.countBefore(loc),
 			})
 			cl.sent = true
+			cl.owner = loc.GetOwner().GetWorker()
 		}
 		// Unless the owner says that it has run none of the unanswered calls, record which of them may take effect: all
 		// except the calls that the owner has dropped from the end of the request.

@@ -35,6 +35,9 @@ type Response struct {
 	// MayHaveRun is set if a call without an idempotency key has failed, but an earlier attempt of the same call may
 	// have taken effect.
 	MayHaveRun bool
+	// Owner is the id of the node to which the request was last sent. It is empty if no owner was found, or if the
+	// request has not ended in time.
+	Owner string
 }
 
 // CallAs runs a method on a session on behalf of a caller outside the cluster, such as an HTTP client. The call
