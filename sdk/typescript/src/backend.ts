@@ -1,10 +1,11 @@
 // The client for back ends. It imports the bundle of client.ts, so that a program has only one class BatonError.
 import { BaseClient, type ClientOptions, type Revoked, type RevokeOptions, Session } from './client.js'
+import { Owners } from './owners.js'
 
 export { BatonError, narrow, Session } from './client.js'
 
 export interface BackEndOptions extends ClientOptions {
-  /** The URLs of some nodes or of a proxy, as a list or separated by commas. The default is BATON_NODES. */
+  /** The URLs of some nodes or of a proxy, as a list or separated by commas. The default is BATON_NODES. List all nodes, and calls go straight to their session's owner. */
   nodes?: string | readonly string[]
   /** An API token with the role `backend`. Without this option it is BATON_TOKEN; `undefined` is an error. Never give it to a page. */
   token?: string
@@ -35,6 +36,7 @@ export class BackEnd extends BaseClient {
       )
     super(nodes, { token }, options)
     this.#token = token
+    this.shared.http.router = new Owners(this.shared.http.nodes)
   }
 
   /**

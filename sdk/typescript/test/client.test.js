@@ -156,3 +156,19 @@ test('a missing value never gives more rights', async t => {
     [undefined, undefined, undefined, 'Bearer of the environment'],
   )
 })
+
+test('a refused call waits as long as the node asks, and keeps its key', async t => {
+  const refusal = response =>
+    response.writeHead(503, { 'retry-after': '1000' }).end('{"code":"overloaded","retryable":true}')
+  const { session, requests } = await script(t, [refusal, json(200, 1)], { timeoutMs: 2_000_000 })
+  const delays = [],
+    { setTimeout } = globalThis
+  t.mock.method(globalThis, 'setTimeout', (callback, ms, ...args) => {
+    const isPause = ms >= 500_000 && ms <= 1_000_000
+    if (isPause) delays.push(ms)
+    return setTimeout(callback, isPause ? 0 : ms, ...args)
+  })
+  assert.equal(await session.call('add'), 1)
+  assert.equal(delays.length, 1)
+  assert.equal(requests[1].headers['idempotency-key'], requests[0].headers['idempotency-key'])
+})

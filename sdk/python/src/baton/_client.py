@@ -54,7 +54,7 @@ class _User(_ClientBase[C]):
             raise ValueError(
                 "pass the URLs of the nodes: a user's client does not read BATON_NODES, and a back end uses baton.BackEnd"
             )
-        super().__init__(Cluster(nodes, UserAccess(credentials), timeout, attempt_timeout), verify)
+        super().__init__(Cluster(nodes, UserAccess(credentials), timeout, attempt_timeout, verify), verify)
 
 
 class _BackEnd(_ClientBase[C]):
@@ -69,7 +69,8 @@ class _BackEnd(_ClientBase[C]):
     ) -> None:
         """Checks the settings, and raises ValueError if one is invalid. It opens no connection.
 
-        nodes: the URLs of the nodes, as a list or separated by commas. The default is BATON_NODES.
+        nodes: the URLs of the nodes, as a list or separated by commas. The default is BATON_NODES. List all nodes,
+            and calls go straight to their session's owner.
         token: an API token with the role `backend`. Without this argument it is BATON_TOKEN; None is an error.
         timeout: the seconds that a request may take with all its retries, at most 300. Each method
             has an argument that overrides it.
@@ -79,7 +80,7 @@ class _BackEnd(_ClientBase[C]):
         """
         if not (nodes := os.environ.get("BATON_NODES") if nodes is None else nodes):
             raise ValueError("set nodes or BATON_NODES to URLs such as http://127.0.0.1:7400")
-        super().__init__(Cluster(nodes, TokenAccess(token), timeout, attempt_timeout), verify)
+        super().__init__(Cluster(nodes, TokenAccess(token), timeout, attempt_timeout, verify), verify)
 
 
 class _SessionBase(Generic[C]):

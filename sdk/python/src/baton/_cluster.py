@@ -1,11 +1,12 @@
 """The choice of a node, and the retries of a request.
 
-This module does no I/O. An operation is a generator that yields each attempt and receives its
+This module sends no request. An operation is a generator that yields each attempt and receives its
 outcome, so the blocking client and the asyncio client share all logic.
 """
 
 import logging
 import random
+import ssl
 import time
 from collections.abc import Generator, Sequence
 from typing import NamedTuple, TypeVar
@@ -14,6 +15,7 @@ import httpx
 
 from ._access import Access
 from ._errors import AccessError, BatonError, RetryableError, error_from_network, error_from_response
+from ._owners import Owners
 from ._starts import Starts
 
 log = logging.getLogger("baton")
@@ -40,13 +42,21 @@ Operation = Generator[Attempt, Outcome, T]
 class Cluster:
     """Holds a client's settings and its current node. Threads may share it: a race only changes the choice of node."""
 
-    def __init__(self, nodes: str | Sequence[str], access: Access, timeout: float, attempt_timeout: float) -> None:
+    def __init__(
+        self,
+        nodes: str | Sequence[str],
+        access: Access,
+        timeout: float,
+        attempt_timeout: float,
+        verify: ssl.SSLContext | bool = True,
+    ) -> None:
         self._nodes = parse_nodes(nodes)
+        self._owners = Owners(self._nodes, verify)  # nodes name owners only to back ends
         self.access = access
         self._timeout = _check_timeout("timeout", timeout)
         self.attempt_timeout = _check_timeout("attempt_timeout", attempt_timeout)
         self.starts = Starts()
-        #: The URL of the node that gets the next request.
+        #: The URL of the node that gets the next request, unless the owner of its session is known.
         self.node = random.choice(self._nodes)
 
     def avoid(self, node: str, error: BatonError) -> None:
@@ -85,18 +95,25 @@ class Cluster:
         deadline = time.monotonic() + self.time_limit(timeout)
         attempt_timeout, delay, failures = self.attempt_timeout, 0.0, 0
         was_renewed = False
+        owner = self._owners.choose(path)
         reported: BatonError = RetryableError("deadline_exceeded", "the deadline has passed")
         while (remaining := deadline - time.monotonic() - delay) > 0:
-            node, limit = self.node, min(attempt_timeout, remaining, _ATTEMPT_TIMEOUT_MAX)
+            node = owner if owner and not failures else self.node
+            limit = min(attempt_timeout, remaining, _ATTEMPT_TIMEOUT_MAX)
             # The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
             node_limit_ms = max(int(1000 * (limit - min(limit / 10, 0.25))), 1)
             request = self.build_request(
                 method, node + path, {**headers, "Baton-Timeout-Ms": str(node_limit_ms)}, body, limit
             )
 
-            outcome = yield Attempt(delay, request)
+            try:
+                outcome = yield Attempt(delay, request)
+            except GeneratorExit:  # the caller has given up, perhaps because the node is unreachable
+                self._owners.forget(node)
+                raise
             if isinstance(outcome, httpx.Response) and outcome.is_success:
                 self.access.note_admission(outcome)
+                self._owners.learn(path, node, outcome)
                 return node, outcome
             error = _error_of(outcome, node)
             if self.access.note_refusal(request, error, was_renewed):
@@ -104,6 +121,8 @@ class Cluster:
             elif not isinstance(error, RetryableError):
                 raise error
 
+            if error.code != "overloaded":
+                self._owners.forget(node)
             if error.code == "deadline_exceeded":
                 attempt_timeout *= 4  # the handler may merely be slow
             if not reported.status or (error.status and error.code != "deadline_exceeded"):

@@ -19,13 +19,23 @@ export interface StreamOwner {
   renews(error: unknown): boolean
 }
 
+/** Chooses the node for the first attempt of a request. Only a back end has a router. */
+export interface Router {
+  /** Returns the URL of a node, or undefined if any node will do. */
+  choose(path: string): string | undefined
+  learn(path: string, answer: Answer): void
+  /** Is called when an attempt at a URL has failed, timed out or was aborted. */
+  forget(node: string): void
+}
+
 /** Sends requests to the node that has last responded, and retries them at the others. */
 export class HTTPTransport {
+  router: Router | undefined
   #preferred: number
   #hasReachedNode = false
 
   constructor(
-    private readonly nodes: string[],
+    readonly nodes: string[],
     private readonly attemptTimeoutMs: number,
   ) {
     this.#preferred = Math.floor(Math.random() * nodes.length)
@@ -126,12 +136,12 @@ export class HTTPTransport {
         Math.min(timeoutMs, 2 ** 31 - 1),
       )
 
-      const attempt = () => {
-        const node = this.node,
-          number = ++started
+      const attempt = (node = this.node) => {
+        const number = ++started
         pending++
         nextAttempt = setTimeout(() => {
           attemptTimeoutMs *= 2
+          this.router?.forget(node)
           this.avoid(node)
           attempt()
         }, attemptTimeoutMs)
@@ -146,22 +156,27 @@ export class HTTPTransport {
             pending--
             if (ended) return
             this.prefer(node)
+            this.router?.learn(path, answer)
             end(resolve, answer)
           },
           (error: BatonError) => {
             pending--
+            if (this.#mayPass(error) && error.code !== 'overloaded') this.router?.forget(node)
             if (ended) return
             if (!this.#mayPass(error)) return end(reject, error)
             if (!lastError?.status || (error.status && error.code !== 'deadline_exceeded')) lastError = error
             if (number < started) return // A later attempt has replaced this attempt.
             this.avoid(node)
             clearTimeout(nextAttempt)
-            nextAttempt = setTimeout(attempt, Math.max(this.retryDelayMs(failures++), jittered(error.retryAfterMs)))
+            nextAttempt = setTimeout(
+              () => attempt(),
+              Math.max(this.retryDelayMs(failures++), jittered(error.retryAfterMs)),
+            )
           },
         )
       }
       signal?.addEventListener('abort', onAbort)
-      attempt()
+      attempt(this.router?.choose(path))
     })
   }
 }
