@@ -110,8 +110,8 @@ func (s *side) idleWithClients(ctx context.Context) (turn, error) {
 	return s.idle, harness.Sleep(ctx, settleTime)
 }
 
-// callOverHTTP calls the TypeScript app with idempotency keys. A third of the callers reach their session's owner
-// directly, as behind a load balancer.
+// callOverHTTP calls the TypeScript app with idempotency keys, as back ends do that know all nodes. They call a
+// session's owner if the nodes name it. With release 0.3, a third of them reach the owner by chance.
 func (s *side) callOverHTTP(ctx context.Context) (turn, error) {
 	// Callers take the nodes in turn, and owners change after every third session.
 	var owners []nodes.Role

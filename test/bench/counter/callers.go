@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,8 +31,8 @@ type Endpoint struct {
 	IsAction bool
 }
 
-// add adds 1 to a counter in one attempt, and returns the total.
-func (e Endpoint) add(ctx context.Context, client *http.Client, key, idempotencyKey string) (total int64, err error) {
+// add adds 1 to a counter in one attempt, and returns the total and the response's header.
+func (e Endpoint) add(ctx context.Context, client *http.Client, key, idempotencyKey string) (total int64, _ http.Header, err error) {
 	header := http.Header{"Idempotency-Key": {idempotencyKey}}
 	if e.Token != "" {
 		header.Set("Authorization", "Bearer "+e.Token)
@@ -44,31 +45,36 @@ func (e Endpoint) add(ctx context.Context, client *http.Client, key, idempotency
 		input = fmt.Sprintf(`{"args":[1,%q]}`, idempotencyKey)
 		reply = &struct{ Output *int64 }{&total}
 	}
-	body, err := SendJSON(ctx, client, http.MethodPost, e.URLPrefix+key+e.URLSuffix, header, input)
+	body, header, err := send(ctx, client, http.MethodPost, e.URLPrefix+key+e.URLSuffix, header, input)
 	if err == nil {
 		err = json.Unmarshal(body, reply)
 	}
-	return total, err
+	return total, header, err
 }
 
 // SendJSON returns the body of a successful response.
 func SendJSON(ctx context.Context, client *http.Client, method, url string, header http.Header, body string) ([]byte, error) {
+	reply, _, err := send(ctx, client, method, url, header, body)
+	return reply, err
+}
+
+func send(ctx context.Context, client *http.Client, method, url string, header http.Header, body string) ([]byte, http.Header, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	req.Header = header
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := client.Do(req)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer resp.Body.Close()
 	reply, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode/100 != 2 {
 		err = fmt.Errorf("%s: %s: %s", url, resp.Status, reply)
 	}
-	return reply, err
+	return reply, resp.Header, err
 }
 
 // A counter has one caller, so each reply must be the previous reply plus 1.
@@ -78,11 +84,13 @@ type counter struct {
 	total int64 // the previous reply
 }
 
-// Callers call a fixed set of counters, which begin at 0.
+// Callers call a fixed set of counters, which begin at 0. Like the SDKs' back ends, they call a counter's owner once a
+// response has named it. Other systems and Baton 0.3 name none, so each caller then stays at its endpoint.
 type Callers struct {
 	client    *http.Client
 	endpoints []Endpoint
 	counters  []counter
+	nodes     sync.Map // the index of an endpoint, by the id of its node
 	// Calls counts the calls that have returned, and Retries their failed attempts.
 	Calls, Retries atomic.Int64
 }
@@ -119,8 +127,9 @@ func (c *Callers) call(ctx context.Context, i int) error {
 	counter := &c.counters[i]
 	idempotencyKey := rand.Text()
 	var total int64
+	var header http.Header
 	if err := harness.Retry(ctx, retryDelay, func(ctx context.Context) (err error) {
-		total, err = c.endpoints[counter.node].add(ctx, c.client, counter.key, idempotencyKey)
+		total, header, err = c.endpoints[counter.node].add(ctx, c.client, counter.key, idempotencyKey)
 		if err != nil {
 			c.Retries.Add(1)
 			counter.node = (counter.node + 1) % len(c.endpoints)
@@ -129,6 +138,7 @@ func (c *Callers) call(ctx context.Context, i int) error {
 	}); err != nil {
 		return err
 	}
+	c.followOwner(counter, header)
 	c.Calls.Add(1)
 	counter.total++
 	if total != counter.total {
@@ -137,11 +147,23 @@ func (c *Callers) call(ctx context.Context, i int) error {
 	return nil
 }
 
+// followOwner directs a counter's next call to the owner that a response has named, if the owner's endpoint is known.
+func (c *Callers) followOwner(counter *counter, response http.Header) {
+	node := response.Get("Baton-Node")
+	if node == "" {
+		return
+	}
+	c.nodes.LoadOrStore(node, counter.node)
+	if index, ok := c.nodes.Load(response.Get("Baton-Owner")); ok {
+		counter.node = index.(int)
+	}
+}
+
 // AwaitEndpoints returns when each endpoint has served a call.
 func AwaitEndpoints(ctx context.Context, endpoints []Endpoint) error {
 	for _, e := range endpoints {
 		if err := harness.Retry(ctx, 100*time.Millisecond, func(ctx context.Context) error {
-			_, err := e.add(ctx, http.DefaultClient, "probe", rand.Text())
+			_, _, err := e.add(ctx, http.DefaultClient, "probe", rand.Text())
 			return err
 		}); err != nil {
 			return err

@@ -28,6 +28,8 @@ var benchmarks = []benchmark{
 	{"go-plain", (*callers).callWithGo, "count", 256},
 	{"go-go", (*callers).callWithGo, "hash", 12},
 	{"go-app", (*callers).callWithGo, "work", 12},
+	{"page-go", (*callers).callFromPage, "hash", 12},
+	{"page-app", (*callers).callFromPage, "work", 12},
 	{"http-go", (*callers).callOverHTTP, "hash", 12},
 	{"http-app", (*callers).callOverHTTP, "work", 12},
 }
@@ -63,15 +65,21 @@ type callers struct {
 	sessions  []*baton.Session
 	endpoints []counter.Endpoint
 	http      *http.Client
+	pages     *pages // nil unless a benchmark of pages runs
 }
 
 func newCallers(sessions *nodes.Sessions, endpoints []counter.Endpoint) *callers {
-	return &callers{sessions.All, endpoints, &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: len(sessions.All)}}}
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: len(sessions.All)}}
+	return &callers{sessions: sessions.All, endpoints: endpoints, http: client}
 }
 
 func (c *callers) callWithGo(ctx context.Context, session int, method string) error {
 	_, err := c.sessions[session].Call(ctx, method, []byte("1"))
 	return err
+}
+
+func (c *callers) callFromPage(ctx context.Context, session int, method string) error {
+	return c.pages.call(ctx, session, method)
 }
 
 // callOverHTTP reaches the session's owner with a third of the calls, as behind a load balancer.

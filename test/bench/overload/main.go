@@ -25,6 +25,7 @@ var (
 	factor   = flag.Float64("factor", 3, "the offered load, as a multiple of the capacity")
 	patience = flag.Duration("patience", time.Second, "how long a caller waits")
 	sessions = flag.Int("sessions", 1000, "sessions, which get the calls in turn")
+	users    = flag.Int("users", 200, "users of pages, each with one WebSocket and an equal part of the sessions")
 	profile  = flag.String("profile", "lan", "the nodes' timing profile")
 )
 
@@ -37,8 +38,8 @@ func main() {
 }
 
 func measureAll(ctx context.Context, r *harness.Run) error {
-	if *factor <= 0 || *patience <= 0 || *sessions < 1 {
-		return errors.New("-factor, -patience and -sessions must be positive")
+	if *factor <= 0 || *patience <= 0 || *sessions < 1 || *users < 1 {
+		return errors.New("-factor, -patience, -sessions and -users must be positive")
 	}
 	// The nodes and the app inherit the first processor. Then this process goes to the second.
 	if err := pin(0); err != nil {
@@ -67,6 +68,12 @@ func measureAll(ctx context.Context, r *harness.Run) error {
 	}
 	defer all.Close()
 	c := newCallers(all, app.Endpoints(all.Nodes))
+	if slices.ContainsFunc(*selected, func(name string) bool { return strings.HasPrefix(name, "page-") }) {
+		if c.pages, err = startPages(ctx, cluster.WebURLs(), c.endpoints[0].Token); err != nil {
+			return err
+		}
+		defer c.pages.close()
+	}
 	for _, b := range benchmarks {
 		if !slices.Contains(*selected, b.name) {
 			continue

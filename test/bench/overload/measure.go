@@ -24,7 +24,14 @@ func measure(ctx context.Context, o harness.Options, c *callers, b benchmark) (h
 	call := func(ctx context.Context) error {
 		return b.call(c, ctx, int(calls.Add(1))%len(c.sessions), b.method)
 	}
-	closed := harness.Load{Clients: b.clients, Do: func(ctx context.Context, _ int) error { return call(ctx) }}
+	// On a slow machine, even these few callers may overload the cluster. Only their served calls count.
+	closed := harness.Load{Clients: b.clients, Do: func(ctx context.Context, _ int) error {
+		err := call(ctx)
+		for errors.Is(err, baton.ErrOverloaded) {
+			err = call(ctx)
+		}
+		return err
+	}}
 	if _, err := closed.RunFor(ctx, o.WarmUp); err != nil {
 		return nil, err
 	}
