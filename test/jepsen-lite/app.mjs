@@ -36,6 +36,12 @@ const journal = defineSession({
   state: { ids: [], due: [], settled: [] },
   calls: {
     add: append,
+    // Blocks the thread, but leaves the processors to the nodes.
+    block(tx, id) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20)
+      tx.state.ids.push(id)
+      return summarize(tx.state.ids)
+    },
     async crash(tx, id) {
       throw new Error(JSON.stringify(await append(tx, id)))
     },

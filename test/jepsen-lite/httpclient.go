@@ -43,6 +43,8 @@ type httpResponse struct {
 	body     string
 	lastPush uint64
 	attempts int
+	// asksToWait is set if the response has the header Retry-After.
+	asksToWait bool
 }
 
 func (r httpResponse) String() string { return fmt.Sprint(r.status, " ", r.body) }
@@ -111,7 +113,8 @@ func (h *httpClient) send(ctx context.Context, req httpRequest, node, timeoutMS 
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	lastPush, _ := wire.ParsePushCursor(resp.Header.Get("Baton-Last-Push")) // only queries have it
-	return httpResponse{status: resp.StatusCode, body: string(body), lastPush: lastPush.Seq}, err
+	asksToWait := resp.Header.Get("Retry-After") != ""
+	return httpResponse{status: resp.StatusCode, body: string(body), lastPush: lastPush.Seq, asksToWait: asksToWait}, err
 }
 
 func (h *httpClient) do(ctx context.Context, req httpRequest, node int, header http.Header) (*http.Response, error) {

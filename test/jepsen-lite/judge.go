@@ -77,6 +77,7 @@ func (t *torture) judge(ctx context.Context) report {
 	r.Keys, r.KeyCounts = len(t.keys.keys), t.keyCounts
 	r.Leased, r.Tally, r.Size, r.Skipped = leased(ops), t.load.tally, t.size, t.skipped
 	r.Epochs, r.OwnershipIntervals, r.LatencyUS = epochs(ops), len(served), latency(ops)
+	r.Overload = t.shed
 	r.Faults, r.Spans = t.faults, t.spans
 	r.Violations = append([]check.Violation{}, t.violations...)
 	r.Undecided = append([]check.Violation{}, t.undecided...)

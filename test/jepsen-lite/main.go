@@ -263,6 +263,10 @@ func printCounts(w io.Writer, r report) {
 			h.Gaps,
 		)
 	}
+	if o := r.Overload; o != nil {
+		fmt.Fprintf(w, "overload: %d calls served at once; %d of Go clients and %d over HTTP refused, %d of those retried\n",
+			o.Served, o.RefusedGo, o.RefusedHTTP, o.Retried)
+	}
 	fmt.Fprintf(w, "%d short lives; %d thefts tried\n", r.Tally.Lives, sum(r.Tally.Thefts))
 	fmt.Fprintf(w, "%d messages between sessions, %d of them returned; %d results of tasks, %d tasks cancelled; %d alarms retried\n",
 		r.Bank.Sent, r.Bank.Returned, r.Bank.Results, r.Bank.Cancelled, r.Bank.Retried)

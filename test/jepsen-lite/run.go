@@ -60,11 +60,12 @@ type report struct {
 	Counts             check.Counts      `json:"counts"`
 	Keys               int               `json:"keys"` // of Redis clients
 	KeyCounts          check.Counts      `json:"key_counts"`
-	HTTP               *httpCounts       `json:"http,omitempty"` // nil if no apps could run
-	Epochs             int               `json:"epochs"`         // distinct (session, epoch) that served
-	OwnershipIntervals int               `json:"servings"`       // records of nodes that were compared
-	Leased             int               `json:"leased"`         // reads that were answered under a lease
-	Proofs             int               `json:"proofs"`         // that a process had ended, and its node was fenced for it
+	HTTP               *httpCounts       `json:"http,omitempty"`     // nil if no apps could run
+	Overload           *overloadCounts   `json:"overload,omitempty"` // nil if the run had no such phase
+	Epochs             int               `json:"epochs"`             // distinct (session, epoch) that served
+	OwnershipIntervals int               `json:"servings"`           // records of nodes that were compared
+	Leased             int               `json:"leased"`             // reads that were answered under a lease
+	Proofs             int               `json:"proofs"`             // that a process had ended, and its node was fenced for it
 	Tally              tally             `json:"tally"`
 	Bank               bank.Counts       `json:"bank"`
 	Streams            talk.Counts       `json:"streams"`
@@ -116,6 +117,7 @@ type torture struct {
 	counts     check.Counts
 	keyCounts  check.Counts
 	size       growth
+	shed       *overloadCounts
 	late       []time.Duration // how late alarms have run
 }
 
@@ -201,7 +203,7 @@ func run(ctx context.Context, o options) (report, error) {
 	}
 	defer t.talks.close()
 	if sdk, err := findSDK(o.sdk); err != nil {
-		t.skipped = append(t.skipped, fmt.Sprintf("HTTP callers, TypeScript apps and their faults: %v", err))
+		t.skipped = append(t.skipped, fmt.Sprintf("HTTP callers, TypeScript apps, their faults and the overload: %v", err))
 		t.kinds = slices.DeleteFunc(slices.Clone(t.kinds), nemesis.Kind.HitsApps)
 	} else if t.http, err = newHTTPLoad(boot, t.load, sdk); err != nil {
 		return report{}, err
@@ -374,6 +376,9 @@ func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 	}
 	wg.Go(func() { t.load.run(span, t.slots) })
 	if t.cells == 1 {
+		if t.opening && t.http != nil {
+			t.shed = t.runOverload(span)
+		}
 		t.runPlan(span, plan, apps)
 	} else {
 		t.runCells(span)
