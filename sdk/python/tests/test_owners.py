@@ -111,9 +111,10 @@ def test_refused_call_waits_as_long_as_the_node_asks(monkeypatch):
     assert retry.request.headers["Idempotency-Key"] == "k"
 
 
-def test_real_nodes_relay_no_call_once_the_owners_are_known(connect, session_id, monkeypatch):
+def test_real_nodes_relay_no_call_once_the_owners_are_known(cluster, connect, session_id, monkeypatch):
     client = connect()
-    sessions = [client.session(f"{session_id}-{i}") for i in range(3)]
+    ids = [f"{session_id}-{i}" for i in range(3)]
+    sessions = [client.session(id) for id in ids]
     relayed = []
     learn = (owners := getattr(client, "_target", client)._cluster._owners).learn
 
@@ -121,8 +122,8 @@ def test_real_nodes_relay_no_call_once_the_owners_are_known(connect, session_id,
         relayed.append(response.headers["Baton-Node"] != response.headers["Baton-Owner"])
         learn(path, url, response)
 
-    for session, url in zip(sessions, owners._urls):
-        connect([url]).session(session.id).open()
+    for id, url in zip(ids, cluster.urls):
+        connect([url]).session(id).open()
     monkeypatch.setattr(owners, "learn", count_and_learn)
     for session in sessions * 11:
         session.call("add", 1)
