@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// beatInterval is the time from one entry to the next while the beat is on, and so the longest wait of a write.
+	// beatInterval is the time from the end of one entry to the start of the next while the beat is on, and so the most
+	// that the beat adds to the wait of a write. Counted from the entry's start, it would do nothing on a slow disk.
 	beatInterval = 2 * time.Millisecond
 	// The beat is on while beatSessionsMin different sessions write within beatWindow.
 	beatSessionsMin = 12
@@ -74,7 +75,6 @@ func (b *beat) delayEntry(now time.Duration) time.Duration {
 
 // noteEntry records that an entry starts. gap is the time between the arrivals of its first and its last command.
 func (b *beat) noteEntry(gap, now time.Duration) {
-	b.next = now + beatInterval
 	if !b.waited {
 		return
 	}
@@ -87,4 +87,9 @@ func (b *beat) noteEntry(gap, now time.Duration) {
 		b.futile = 0
 		b.restEnd = now + beatRest
 	}
+}
+
+// noteEntryEnd records that an entry has been committed, or has failed.
+func (b *beat) noteEntryEnd(now time.Duration) {
+	b.next = now + beatInterval
 }

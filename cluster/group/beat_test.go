@@ -13,12 +13,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// commitTime is how long a batch takes in a fastLog.
-const commitTime = 300 * time.Microsecond
-
-// fastLog is a leader's proposer whose log is much faster than the beat.
+// fastLog is a leader's proposer whose log is much faster than the beat, unless a test changes commitTime.
 type fastLog struct {
 	*proposer
+	commitTime        time.Duration // of a batch
 	entries, forwards atomic.Int64
 	// delayed counts the proposals that have waited for more than their own batch and the batch before it.
 	delayed atomic.Int64
@@ -30,9 +28,10 @@ func withFastLog(t *testing.T, name string, test func(*testing.T, *fastLog)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			l := &fastLog{proposer: newProposer(env.OSClock{}, Timings{Batches: 1, Forward: time.Hour}, &toy{})}
+			l.commitTime = 300 * time.Microsecond
 			l.apply = func(b *batch) ([]*wire.Result, error) {
 				l.entries.Add(1)
-				time.Sleep(commitTime)
+				time.Sleep(l.commitTime)
 				return echo(b), nil
 			}
 			l.forward = func(_ context.Context, _ string, b *batch) ([]*wire.Result, error) {
@@ -56,10 +55,10 @@ func (l *fastLog) commit(t *testing.T, cmds []*wire.Command) {
 		t.Error(err)
 	}
 	took := time.Since(begun)
-	if took > 2*commitTime {
+	if took > 2*l.commitTime {
 		l.delayed.Add(1)
 	}
-	if took > beatInterval+commitTime {
+	if took > beatInterval+2*l.commitTime {
 		t.Errorf("a proposal has waited for more than one beat: %s", took)
 	}
 }
@@ -106,6 +105,13 @@ func TestBeatSavesEntries(t *testing.T) {
 		l.entries.Store(0)
 		l.writeAtRate(t, 100, 1)
 		l.expectBatches(t, 100, 0)
+	})
+	withFastLog(t, "entries that take longer than the beat", func(t *testing.T, l *fastLog) {
+		l.commitTime = 3 * time.Millisecond
+		l.writeAtRate(t, 1000, 64)
+		if got := l.entries.Load(); got > 210 {
+			t.Errorf("1,000 writes in a second took %d entries, and would take 333 without the beat", got)
+		}
 	})
 	withFastLog(t, "few sessions", func(t *testing.T, l *fastLog) {
 		l.writeAtRate(t, 300, beatSessionsMin-1)

@@ -265,6 +265,7 @@ func (p *proposer) sendBatch(r *route) {
 		p.expedite()
 	}
 	p.mu.Lock()
+	p.beat.noteEntryEnd(p.clock.Now())
 	answered, failed, verdict := p.finishBatch(r, b, results, err)
 	var left []*proposal
 	if p.closed {
