@@ -19,7 +19,7 @@ type ReadRequest struct {
 	Key    string `json:"key,omitempty"`
 	Prefix string `json:"prefix,omitempty"`
 	Values bool   `json:"values,omitempty"`
-	Timers bool   `json:"timers,omitempty"` // also return SessionContent.Timers
+	Timers bool   `json:"timers,omitempty"` // also return SessionContent.Timers and Listing
 	// SecretHash is HashSecret of the session's secret, and is optional. A read with it is not
 	// recorded as an operator's act. A wrong hash fails with BAD_SECRET.
 	SecretHash []byte `json:"secret_hash,omitempty"`
@@ -40,6 +40,8 @@ type SessionContent struct {
 	FirstEpoch uint64 `json:"first_epoch"`
 	// Timers has the inputs of alarms and tasks, and returned messages that wait for an operator, by name.
 	Timers []KeyValue `json:"timers,omitempty"`
+	// Listing is a JSON object with tags, order and summary, or empty if the session has no listing.
+	Listing []byte `json:"listing,omitempty"`
 }
 
 // KeyValue is a key of a session. Value is set only if ReadRequest.Key was.

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/node/listing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/server"
@@ -12,14 +13,17 @@ import (
 // Backend has the methods with which a [server.Node] reaches sessions. Unlike the methods of a Cluster,
 // they may be called from any goroutine, such as a task's. They run on a node that owns no session and
 // never crashes.
-type Backend struct{ caller *backend.Caller }
+type Backend struct {
+	caller *backend.Caller
+	cells  listing.Cells
+}
 
 // Backend returns the cluster's back end.
 func (c *Cluster) Backend() Backend {
 	c.t.Helper()
 	caller, err := c.world.Backend()
 	c.must("start the back end", err)
-	return Backend{caller}
+	return Backend{caller, listing.OneCell(c.world.Log.View)}
 }
 
 // OpenSession is [server.Node.OpenSession].
@@ -52,6 +56,16 @@ func (b Backend) Push(ctx context.Context, session string, payload []byte) error
 // CloseSession is [server.Node.CloseSession].
 func (b Backend) CloseSession(ctx context.Context, session string) error {
 	return b.caller.CloseSession(ctx, session)
+}
+
+// ListSessions is [server.Node.ListSessions].
+func (b Backend) ListSessions(ctx context.Context, o server.ListOptions) (server.SessionPage, error) {
+	page, err := b.cells.List(ctx, listing.Options(o), nil)
+	out := server.SessionPage{Next: page.Next}
+	for _, s := range page.Sessions {
+		out.Sessions = append(out.Sessions, server.ListedSession(s))
+	}
+	return out, err
 }
 
 // Session is [server.Node.Session].

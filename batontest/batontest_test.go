@@ -2,6 +2,7 @@ package batontest_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -274,5 +275,31 @@ func TestLogin(t *testing.T) {
 		want(t, "a call after the ban", baton.CodeOf(err), baton.CodePermissionDenied)
 		_, err = c.Login("bob", "room:1", baton.JoinOptions{})
 		want(t, "a login after the ban", baton.CodeOf(err), baton.CodePermissionDenied)
+	})
+}
+
+func TestListing(t *testing.T) {
+	rename := func(tx *server.Tx, title string) error {
+		err := tx.SetListing(server.Listing{Tags: []string{"user:ada"}, Order: 1, Summary: title})
+		if title == "" {
+			return baton.AppError("empty", "a title is required")
+		}
+		return err
+	}
+	batontest.Run(t, counter(rename), func(t *testing.T, c *batontest.Cluster) {
+		list := func() string {
+			page, err := c.Backend().ListSessions(t.Context(), server.ListOptions{Prefix: "chat:", Tag: "user:ada"})
+			want(t, "the error", err, nil)
+			text, _ := json.Marshal(page.Sessions)
+			return string(text)
+		}
+		s := c.Open("ada", baton.OpenOptions{ID: "chat:1"})
+		_, err := run.Call(t.Context(), s, "")
+		want(t, "the call", baton.CodeOf(err), baton.CodeApplicationError)
+		want(t, "the list after a failed handler", list(), "null")
+		batontest.Call(s, run, "Tea")
+		c.Move(s.ID())
+		c.CrashOwner(s.ID())
+		want(t, "the list", list(), `[{"ID":"chat:1","Order":1,"Summary":"Tea"}]`)
 	})
 }

@@ -27,7 +27,7 @@ func TestNodeHonoursACancelledContext(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, _, listErr := node.ListSessions(ctx, server.ListOptions{})
+	_, listErr := node.ListSessions(ctx, server.ListOptions{})
 	access := node.Access()
 	for name, err := range map[string]error{
 		"Open":           errorOf(server.Open(ctx, server.Config{})),

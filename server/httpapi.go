@@ -33,13 +33,11 @@ func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 		Wall:            n.wall,
 		AwaitedToken:    n.cfg.Web.AwaitedToken,
 		Logins:          n.worker.Logins(),
+		List:            n.listSessions,
 		CreateOpenToken: n.keys.CreateOpenTokenFor,
 		Revoke:          n.access.Disconnect,
 		Authorize: func(ctx context.Context, c httpapi.Client) (worker.Admission, error) {
 			return admitRequest(ctx, auth, c)
-		},
-		List: func(ctx context.Context, o httpapi.ListOptions) ([]string, bool, error) {
-			return n.ListSessions(ctx, ListOptions(o))
 		},
 		AllowOrigin: func(r *http.Request) bool { return n.web.gateway.AllowOrigin(r) }, // the gateway needs the API, so it is constructed later
 	})

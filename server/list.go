@@ -1,85 +1,107 @@
 package server
 
 import (
-	"cmp"
 	"context"
-	"slices"
-	"unicode/utf8"
+	"encoding/json"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/node/access"
+	"github.com/baton-cluster/baton/internal/node/listing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	listLimitDefault = 100
-	listLimitMax     = 1000
-)
+// Listing is how a session appears in the lists of its tags; see [Tx.SetListing].
+type Listing struct {
+	// Tags has up to 32 tags of 1 to 261 bytes of UTF-8. The user ada may list the tag "user:ada". Only back ends may
+	// list other tags.
+	Tags []string
+	// Order sorts a list, the highest first. Its magnitude is below 2^53, which suffices for time.Time.UnixMicro.
+	Order int64
+	// Summary, unless nil, is encoded as JSON of up to 1 KiB. Whoever may list one of the tags can read it.
+	Summary any
+}
+
+// SetListing replaces the session's listing when this handler's changes commit. A listing without tags is removed.
+// Lists do not ask [Logins].Authorize, so remove a user's tag when you withdraw the user's access. [Tx.Expel] does that,
+// unless the handler sets the tag again afterwards.
+//
+// SetListing fails with TOO_MANY or VALUE_TOO_LARGE beyond the limits of [Listing], with UPGRADE_NOT_FINAL below
+// feature level 3, and with BAD_REQUEST for any other invalid field, or if the session's id does not begin with a type
+// and a colon. Then it changes nothing.
+func (tx *Tx) SetListing(l Listing) (err error) {
+	var summary []byte
+	if l.Summary != nil {
+		if summary, err = json.Marshal(l.Summary); err != nil {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "a listing's summary must be JSON: %v", err)
+		}
+	}
+	return tx.tx.SetListing(l.Tags, l.Order, summary)
+}
 
 // ListOptions selects a page of sessions; see [Node.ListSessions]. The zero value selects the first page of all sessions.
 type ListOptions struct {
 	// Identity, if set, selects the sessions that were opened with it.
 	Identity string
+	// Tag, if set, selects the sessions whose [Listing] has it. Identity must then be empty, and Prefix must contain a
+	// whole type, as "chat:" does.
+	Tag string
+	// OpenedBy narrows the list of a tag such as "user:ada": "user" selects the sessions that ada has opened, and
+	// "others" selects the rest.
+	OpenedBy string
 	// Prefix selects the ids that begin with it.
 	Prefix string
-	// After is the last id of the previous page.
+	// After is the Next of the previous page.
 	After string
-	// Limit is the most ids on the page, up to 1,000. The default is 100.
+	// Limit is the most sessions on the page, up to 1,000. The default is 100, and the page of a tag never has more.
 	Limit int
 }
 
-// ListSessions returns a page of the ids of the sessions in all cells, in ascending order of their bytes. more reports whether
-// further sessions follow. It reads indexes, wakes no session and writes nothing to the log.
-//
-// A page has each session that existed throughout the call. While slots move to another cell, it may also have sessions
-// of these slots that have just ended. ListSessions fails with BAD_REQUEST, with UNAVAILABLE without a quorum, and with
-// RETRY if a cell is down.
-func (n *Node) ListSessions(ctx context.Context, o ListOptions) (ids []string, more bool, err error) {
-	switch {
-	case o.Limit < 0 || o.Limit > listLimitMax:
-		return nil, false, wire.Errorf(wire.Code_BAD_REQUEST, "a limit is 1 to %d", listLimitMax)
-	case !access.ValidIdentity(o.Identity) || max(len(o.Prefix), len(o.After)) > wire.SessionIDBytesMax || !utf8.ValidString(o.Prefix) || !utf8.ValidString(o.After):
-		return nil, false, wire.Errorf(
-			wire.Code_BAD_REQUEST,
-			"an identity has at most %d bytes of UTF-8, and an id or its prefix %d",
-			wire.IdentityBytesMax,
-			wire.SessionIDBytesMax,
-		)
-	}
-	limit := cmp.Or(o.Limit, listLimitDefault)
-	o.Limit = limit + 1
-	pages, err := ctxerr.Do(ctx, func() ([]cellPage, error) { return n.listInAllCells(ctx, o) })
-	if err != nil {
-		return nil, false, err
-	}
-	if len(pages) > 1 && !coverAllSlots(pages) {
-		return nil, false, wire.Errorf(wire.Code_RETRY, "sessions have moved to another cell during the request: retry")
-	}
-	for _, p := range pages {
-		ids = append(ids, p.IDs...)
-	}
-	slices.Sort(ids)
-	ids = slices.Compact(ids)
-	return ids[:min(len(ids), limit)], len(ids) > limit, nil
+// ListedSession is a session in a list. Only the list of a tag has Order and Summary.
+type ListedSession struct {
+	ID      string
+	Order   int64
+	Summary json.RawMessage // nil if the listing has none
 }
 
-// cellPage holds the session ids that one cell contributes to a page of a list, and the slots that these ids cover.
-type cellPage struct {
-	IDs   []string
-	Slots [][2]uint32 // first and count
+// SessionPage is a part of a list of sessions.
+type SessionPage struct {
+	Sessions []ListedSession
+	// Next is the ListOptions.After of the next page, and is empty on the last page. The page of a tag may have fewer
+	// sessions than its limit, or none, and still have a Next.
+	Next string
+}
+
+// ListSessions returns a page of the sessions in all cells. The list of a tag begins with the highest order. Equal
+// orders, and other lists, are sorted by the bytes of the ids. It reads indexes, wakes no session and writes nothing to
+// the log.
+//
+// A page has each session that existed throughout the call. A session whose order changes between two pages may be
+// missed or repeated. While slots move to another cell, a page may also have sessions of these slots that have just
+// ended. ListSessions fails with BAD_REQUEST, with UNAVAILABLE without a quorum, and with RETRY if a cell is down.
+func (n *Node) ListSessions(ctx context.Context, o ListOptions) (SessionPage, error) {
+	page, err := n.listSessions(ctx, listing.Options(o), nil)
+	out := SessionPage{Next: page.Next}
+	for _, s := range page.Sessions {
+		out.Sessions = append(out.Sessions, ListedSession(s))
+	}
+	return out, err
+}
+
+// listSessions returns a page for a user, or for a back end if user is nil.
+func (n *Node) listSessions(ctx context.Context, o listing.Options, user *wire.Grant) (listing.Page, error) {
+	return ctxerr.Do(ctx, func() (listing.Page, error) { return listing.Cells(n.listInAllCells).List(ctx, o, user) })
 }
 
 // callList requests a cell's part of a page.
-var callList = peer.Method[ListOptions, cellPage]{Name: "cell.list", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
+var callList = peer.Method[listing.Request, listing.CellPage]{Name: "cell.list", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
 
 // listInAllCells returns the pages of all cells, this cell's first.
-func (n *Node) listInAllCells(ctx context.Context, o ListOptions) ([]cellPage, error) {
-	own, err := n.serveList(ctx, o) // first, because it catches up with the list of cells
+func (n *Node) listInAllCells(ctx context.Context, r listing.Request) ([]listing.CellPage, error) {
+	own, err := n.serveList(ctx, r) // first, because it catches up with the list of cells
 	if err != nil {
 		return nil, err
 	}
@@ -91,39 +113,20 @@ func (n *Node) listInAllCells(ctx context.Context, o ListOptions) ([]cellPage, e
 			}
 		}
 	})
-	pages := append([]cellPage{own}, make([]cellPage, len(others))...)
+	pages := append([]listing.CellPage{own}, make([]listing.CellPage, len(others))...)
 	calls, ctx := errgroup.WithContext(ctx)
 	for i, cell := range others {
 		calls.Go(func() (err error) {
-			pages[1+i], err = cells.Try(ctx, n.cells, cell, callList, 0, o)
+			pages[1+i], err = cells.Try(ctx, n.cells, cell, callList, 0, r)
 			return err
 		})
 	}
 	return pages, calls.Wait()
 }
 
-func (n *Node) serveList(ctx context.Context, o ListOptions) (page cellPage, err error) {
+func (n *Node) serveList(ctx context.Context, r listing.Request) (listing.CellPage, error) {
 	if err := n.worker.Router().CatchUpPassively(ctx); err != nil {
-		return page, err
+		return listing.CellPage{}, err
 	}
-	n.cluster.FSM().View(func(st *store.Reader) {
-		page.IDs, err = st.ListSessions(o.Identity, store.Page{Prefix: o.Prefix, After: o.After, Limit: o.Limit}), st.Cells().CheckServing()
-		for _, r := range st.Cells().Own().GetSlots() {
-			page.Slots = append(page.Slots, [2]uint32{r.GetFirst(), r.GetCount()})
-		}
-	})
-	return page, err
-}
-
-// coverAllSlots reports false if a handoff has ended between the reads of its target and of its source.
-func coverAllSlots(pages []cellPage) bool {
-	var covered [wire.Slots]bool
-	for _, p := range pages {
-		for _, r := range p.Slots {
-			for slot := r[0]; slot < min(r[0]+r[1], wire.Slots); slot++ {
-				covered[slot] = true
-			}
-		}
-	}
-	return !slices.Contains(covered[:], false)
+	return listing.ReadCell(n.cluster.FSM().View, r)
 }

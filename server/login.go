@@ -77,8 +77,8 @@ func (m *Mux) loginsOf(session string) Logins {
 
 // Expel puts a user out who has come by a login. When this handler's changes commit, the user's streams end, and get no push
 // of this handler. The user's next request asks [Logins].Authorize again, so change the state from which that decides in
-// the same handler. Tickets and secrets stay valid. Expel fails with BAD_REQUEST for an empty identity, and with TOO_MANY
-// beyond 1,024 users.
+// the same handler. The session's [Listing] loses the user's tag. Tickets and secrets stay valid. Expel fails with
+// BAD_REQUEST for an empty identity, and with TOO_MANY beyond 1,024 users.
 func (tx *Tx) Expel(identity string) error { return tx.tx.Expel(identity) }
 
 func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {

@@ -247,6 +247,9 @@ func (a *actors) withEffects(r *state.Session, w *wire.Write) *wire.Write {
 	for range a.rnd.IntN(3) * asInt(w.GetDelivery() == nil) {
 		w.Sends = append(w.Sends, &wire.Message{To: to, Method: "m", Payload: fmt.Append(nil, a.next())})
 	}
+	if strings.HasSuffix(value, "3") {
+		w.Listing = &wire.Listing{Tags: testTags, Order: int64(len(value)), Summary: []byte(value)}
+	}
 	if strings.HasSuffix(value, "7") {
 		w.Expel = []string{value}
 	}

@@ -57,6 +57,7 @@ func checkInvariants(t fataler, s *testStore) {
 		checkSleeper(t, s, r)
 	}
 	checkListing(t, s, tables.Sessions)
+	checkTagLists(t, s, tables.Sessions)
 	for _, j := range tables.Jobs {
 		checkJob(t, s, j)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // login draws the answer with which a client attaches, or nil for a secret.
@@ -62,6 +63,17 @@ func (w *world) auditListing(c *testCell, id string) error {
 	}
 	if w.hasOpeners && has != slices.Contains(c.s.ListSessions(openerOf(id), Page{Limit: 1}), id) {
 		return errors.New("the index of identities is wrong")
+	}
+	if e := w.sessions[id]; e.row.Listing != nil && (e.parcelIn == c || !has) {
+		if listed := listAll(
+			c.s.Store,
+			queryOf("open", id),
+		); has != slices.ContainsFunc(
+			listed,
+			func(t state.Tagged) bool { return t.ID == id },
+		) {
+			return fmt.Errorf("the list of its tag is %v", listed)
+		}
 	}
 	return nil
 }

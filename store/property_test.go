@@ -663,6 +663,7 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 	}
 	w.Timers, w.Sends, w.Follows, w.Seen, w.Close = g.alarms(), g.sends(), g.rarely("follows"), g.seen(r), g.number("closes", 30) == 30
 	w.Expel = g.expulsions()
+	w.Listing = g.listing()
 	if !w.Follows && w.Seen == r.Change { // otherwise the changes might describe another state
 		w.Collections = g.collectionChanges(r)
 	}

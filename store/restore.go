@@ -160,7 +160,7 @@ func CheckRestorePage(page *wire.RestorePage) wire.Code {
 		}):
 		return wire.Code_BAD_REQUEST
 	}
-	return checkWrite(&wire.Write{Changes: page.GetKeys(), Timers: page.GetTimers()})
+	return checkWrite(&wire.Write{Changes: page.GetKeys(), Timers: page.GetTimers(), Listing: page.GetListing()})
 }
 
 // checkPageFits returns OK if a page of keys, timers and items may be added to the unfinished restore v. Its items must
@@ -175,6 +175,7 @@ func checkPageFits(tx *state.Tx, v *state.Restore, page *wire.RestorePage) wire.
 			return code
 		}
 	}
+	plan.grown += state.ListingBytes(page.GetListing())
 	added, timers := 0, v.Draft.Timers()+len(page.GetTimers())
 	for _, c := range page.GetKeys() {
 		added += state.EntryBytes(c.GetKey(), c.GetValue())

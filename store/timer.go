@@ -49,7 +49,7 @@ func timerGrowth(edits []timerEdit) (count, bytes int) {
 // lack of space, so the caller does not count those bytes. The note usually fits the bytes that each timer has free of
 // charge, but a task's result may have used those up.
 func recordsFailureOnly(c *wire.Write, grown int) bool {
-	if c.GetTimer() == nil || len(c.GetTimers()) != 1 ||
+	if c.GetTimer() == nil || len(c.GetTimers()) != 1 || c.GetListing() != nil ||
 		len(c.GetChanges())+len(c.GetCollections())+len(c.GetPushes())+len(c.GetSends()) > 0 {
 		return false
 	}

@@ -118,3 +118,10 @@ func twinLoginCounts(r *wire.SessionRow, user string, l *wire.Login) bool {
 	}
 	return l.Permission != 0 && l.Recovery == r.Recovery
 }
+
+func twinSetListing(r *wire.SessionRow, l *wire.Listing) {
+	r.Listing = l
+	if len(l.Tags) == 0 {
+		r.Listing = nil
+	}
+}

@@ -117,6 +117,9 @@ func (w *twin) account() {
 		for _, m := range r.Members {
 			r.Bytes += uint64(len(m.Id) + len(m.Identity) + 64)
 		}
+		if r.Listing != nil {
+			r.Bytes += uint64(len(r.Listing.Summary) + 64 + 2*len(strings.Join(r.Listing.Tags, "")) + 128*len(r.Listing.Tags))
+		}
 		for _, l := range r.Collections {
 			r.Bytes += uint64(len(l.Name)+64) + l.Bytes
 		}
@@ -804,9 +807,11 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if why != wire.Code_OK {
 		return code(why)
 	}
-	deletes := onlyDeletesItems && (len(c.Changes)+len(c.Collections) > 0 || c.Close) && len(c.Pushes) == 0 && len(c.Timers) == 0 &&
-		len(c.Sends) == 0
-	if ran != nil && len(c.Timers) == 1 && len(c.Changes)+len(c.Collections)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
+	deletes := onlyDeletesItems && (len(c.Changes)+len(c.Collections) > 0 || c.Close || c.Listing != nil) &&
+		len(c.Pushes)+len(c.Timers)+len(c.Sends)+len(c.Listing.GetTags()) == 0
+	if c.Listing != nil {
+		twinSetListing(r, c.Listing)
+	} else if ran != nil && len(c.Timers) == 1 && len(c.Changes)+len(c.Collections)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
 		a := c.Timers[0]
 		deletes = proto.Equal(a.Id, ran.Id) && a.KeepPayload && a.Attempt == nil
 	}
@@ -911,6 +916,12 @@ func (w *twin) changeMembers(r *wire.SessionRow, c *wire.Write) {
 	}
 	slices.SortFunc(r.Members, func(a, b *wire.Member) int { return cmp.Compare(a.Id, b.Id) })
 	twinExpel(r, c.Expel)
+	if l := proto.CloneOf(r.Listing); l != nil && c.Listing == nil {
+		for _, user := range c.Expel {
+			l.Tags = slices.DeleteFunc(l.Tags, func(tag string) bool { return tag == "user:"+user })
+		}
+		twinSetListing(r, l)
+	}
 	r.Closing = r.Closing || c.Close
 	if twinInUse(r) || r.ExpiresUs == 0 {
 		w.idle(r, 0)

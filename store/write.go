@@ -175,6 +175,9 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	if p.grown > 0 && s.StateBytes()+p.grown > stateBytesMax {
 		return p, wire.Code_STATE_TOO_LARGE
 	}
+	if l := c.GetListing(); l != nil {
+		p.grown += state.ListingBytes(l) - s.ListingBytes()
+	}
 	if code := p.planCollections(tx, s, c.ResolvedCollections()); code != wire.Code_OK {
 		return p, code
 	}
@@ -277,6 +280,9 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 		tx.ChangeMember(s, change)
 	}
 	tx.Expel(s, c.GetExpel())
+	if l := c.GetListing(); l != nil {
+		tx.SetListing(s, l)
+	}
 	s.Closing = s.Closing || c.GetClose()
 	if s.IsInUse() == (s.ExpiresUS != 0) {
 		s.ResetTTL(tx.TimeUS())
@@ -298,7 +304,7 @@ func reportChange(tx *state.Tx, s *state.Session, res *wire.Result) {
 
 // checkWrite validates a Write without reference to the state.
 func checkWrite(c *wire.Write) wire.Code {
-	if len(c.GetChanges()) > changesMax || len(c.GetExpel()) > wire.ExpelMax {
+	if len(c.GetChanges()) > changesMax || len(c.GetExpel()) > wire.ExpelMax || c.GetListing().Check() != nil {
 		return wire.Code_BAD_REQUEST
 	}
 	for _, ch := range c.GetChanges() {
@@ -374,16 +380,16 @@ func isDeletion(tx *state.Tx, c *wire.Write) bool {
 	return len(c.GetTimers()) > 0 && !setsTimer && !storesData(c)
 }
 
-// deletesOnly reports whether the Write only deletes keys, items, or its session.
+// deletesOnly reports whether the Write only deletes keys, items, its listing, or its session.
 func deletesOnly(c *wire.Write) bool {
-	deletes := c.GetClose() || len(c.GetChanges())+len(c.GetCollections()) > 0
+	deletes := c.GetClose() || c.GetListing() != nil || len(c.GetChanges())+len(c.GetCollections()) > 0
 	return deletes && len(c.GetTimers()) == 0 && !storesData(c)
 }
 
-// storesData reports whether the Write sets a key or an item, or has a push or a message.
+// storesData reports whether the Write sets a key, an item or a listing, or has a push or a message.
 func storesData(c *wire.Write) bool {
 	setsKey := slices.ContainsFunc(c.GetChanges(), func(ch *wire.Change) bool { return !ch.GetDelete() })
-	return setsKey || setsItems(c.GetCollections()) || len(c.GetPushes())+len(c.GetSends()) > 0
+	return setsKey || setsItems(c.GetCollections()) || len(c.GetPushes())+len(c.GetSends())+len(c.GetListing().GetTags()) > 0
 }
 
 func compareKeys(a, b *wire.Change) int { return strings.Compare(a.GetKey(), b.GetKey()) }

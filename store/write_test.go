@@ -433,6 +433,7 @@ func TestEveryEffectOfAWriteIsKnown(t *testing.T) {
 		"close",
 		"collections",
 		"expel",
+		"listing",
 		"no_room",
 		"shared_values",
 	}

@@ -76,6 +76,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 		Keys:       []admin.KeyValue{},
 	}
 	if req.Timers {
+		out.Listing = row.GetListing().JSON()
 		for _, t := range row.GetTimers() {
 			out.Timers = append(out.Timers, admin.KeyValue{Key: t.GetId().Label(), Bytes: len(t.GetPayload()), Value: t.GetPayload()})
 		}

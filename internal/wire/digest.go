@@ -6,8 +6,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Digest returns the digest of a Write's effect: its changes to keys and items, its pushes, timers, messages, members and reply.
-// It hashes fields, not marshalled bytes, because protobuf is not canonical.
+// Digest returns the digest of a Write's effect: its changes to keys and items, its pushes, timers, messages, members,
+// listing and reply. It hashes fields, not marshalled bytes, because protobuf is not canonical.
 func Digest(w *Write) uint64 {
 	d := xxhash.New()
 	for _, c := range w.GetChanges() {
@@ -56,6 +56,13 @@ func Digest(w *Write) uint64 {
 	}
 	for _, value := range w.GetSharedValues() {
 		writeBytes(d, value)
+	}
+	if l := w.GetListing(); l != nil {
+		for _, tag := range l.GetTags() {
+			writeString(d, tag)
+		}
+		writeUint(d, uint64(l.GetOrder()))
+		writeBytes(d, l.GetSummary())
 	}
 	r := w.GetReply()
 	writeUint(d, uint64(r.GetCode()))

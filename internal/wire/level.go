@@ -59,6 +59,8 @@ var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.TimerState.stream":          StreamLevel,
 	"baton.wire.v1.ItemChange.shared":          StreamLevel,
 	"baton.wire.v1.Write.shared_values":        StreamLevel,
+	"baton.wire.v1.Write.listing":              ListingLevel,
+	"baton.wire.v1.RestorePage.listing":        ListingLevel,
 	"baton.wire.v1.Settings.tuning":            TuningLevel,
 }
 

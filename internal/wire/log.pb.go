@@ -4282,6 +4282,8 @@ type Write struct {
 	Close        bool                `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"`                                  // sets SessionRow.closing
 	Collections  []*CollectionChange `protobuf:"bytes,30,rep,name=collections,proto3" json:"collections,omitempty"`                       // sorted by name
 	SharedValues [][]byte            `protobuf:"bytes,38,rep,name=shared_values,json=sharedValues,proto3" json:"shared_values,omitempty"` // see ItemChange.shared
+	// listing, if set, replaces the session's listing. Otherwise expel removes the tags of its users from that listing.
+	Listing *Listing `protobuf:"bytes,45,opt,name=listing,proto3" json:"listing,omitempty"`
 	// no_room is set if the leader has removed the Write's effects, because the disks have no room for them. The Write
 	// is then refused with BUDGET_EXCEEDED, unless it is a duplicate.
 	NoRoom        bool `protobuf:"varint,37,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`
@@ -4485,6 +4487,13 @@ func (x *Write) GetSharedValues() [][]byte {
 	return nil
 }
 
+func (x *Write) GetListing() *Listing {
+	if x != nil {
+		return x.Listing
+	}
+	return nil
+}
+
 func (x *Write) GetNoRoom() bool {
 	if x != nil {
 		return x.NoRoom
@@ -4526,6 +4535,62 @@ func (*Write_Delivery) isWrite_Origin() {}
 
 func (*Write_Hook) isWrite_Origin() {}
 
+// Listing is how a session appears in the lists of its tags. One without tags is not stored.
+type Listing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tags          []string               `protobuf:"bytes,1,rep,name=tags,proto3" json:"tags,omitempty"`       // sorted and distinct
+	Order         int64                  `protobuf:"zigzag64,2,opt,name=order,proto3" json:"order,omitempty"`  // a list begins with the highest
+	Summary       []byte                 `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"` // JSON, or empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Listing) Reset() {
+	*x = Listing{}
+	mi := &file_wire_log_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Listing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Listing) ProtoMessage() {}
+
+func (x *Listing) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Listing) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+func (x *Listing) GetOrder() int64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *Listing) GetSummary() []byte {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
+}
+
 // ClientOrigin is a request of an attached client. Its dedup window recognizes a duplicate.
 type ClientOrigin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4540,7 +4605,7 @@ type ClientOrigin struct {
 
 func (x *ClientOrigin) Reset() {
 	*x = ClientOrigin{}
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4552,7 +4617,7 @@ func (x *ClientOrigin) String() string {
 func (*ClientOrigin) ProtoMessage() {}
 
 func (x *ClientOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[28]
+	mi := &file_wire_log_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4621,7 +4686,7 @@ type NodeOrigin struct {
 
 func (x *NodeOrigin) Reset() {
 	*x = NodeOrigin{}
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4633,7 +4698,7 @@ func (x *NodeOrigin) String() string {
 func (*NodeOrigin) ProtoMessage() {}
 
 func (x *NodeOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[29]
+	mi := &file_wire_log_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4705,7 +4770,7 @@ type TimerOrigin struct {
 
 func (x *TimerOrigin) Reset() {
 	*x = TimerOrigin{}
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4717,7 +4782,7 @@ func (x *TimerOrigin) String() string {
 func (*TimerOrigin) ProtoMessage() {}
 
 func (x *TimerOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[30]
+	mi := &file_wire_log_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4755,7 +4820,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4767,7 +4832,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[31]
+	mi := &file_wire_log_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +4875,7 @@ type HookOrigin struct {
 
 func (x *HookOrigin) Reset() {
 	*x = HookOrigin{}
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4822,7 +4887,7 @@ func (x *HookOrigin) String() string {
 func (*HookOrigin) ProtoMessage() {}
 
 func (x *HookOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[32]
+	mi := &file_wire_log_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4871,7 +4936,7 @@ type Message struct {
 
 func (x *Message) Reset() {
 	*x = Message{}
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4883,7 +4948,7 @@ func (x *Message) String() string {
 func (*Message) ProtoMessage() {}
 
 func (x *Message) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[33]
+	mi := &file_wire_log_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5006,7 +5071,7 @@ type MessageOpen struct {
 
 func (x *MessageOpen) Reset() {
 	*x = MessageOpen{}
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5083,7 @@ func (x *MessageOpen) String() string {
 func (*MessageOpen) ProtoMessage() {}
 
 func (x *MessageOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[34]
+	mi := &file_wire_log_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5080,7 +5145,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5092,7 +5157,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[35]
+	mi := &file_wire_log_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5149,7 +5214,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5161,7 +5226,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[36]
+	mi := &file_wire_log_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5198,7 +5263,7 @@ type TimerID struct {
 
 func (x *TimerID) Reset() {
 	*x = TimerID{}
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5210,7 +5275,7 @@ func (x *TimerID) String() string {
 func (*TimerID) ProtoMessage() {}
 
 func (x *TimerID) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[37]
+	mi := &file_wire_log_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5257,7 +5322,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5269,7 +5334,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[38]
+	mi := &file_wire_log_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5339,7 +5404,7 @@ type TimerChange struct {
 
 func (x *TimerChange) Reset() {
 	*x = TimerChange{}
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5351,7 +5416,7 @@ func (x *TimerChange) String() string {
 func (*TimerChange) ProtoMessage() {}
 
 func (x *TimerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[39]
+	mi := &file_wire_log_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5430,7 +5495,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5442,7 +5507,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[40]
+	mi := &file_wire_log_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5478,7 +5543,7 @@ type AttemptRef struct {
 
 func (x *AttemptRef) Reset() {
 	*x = AttemptRef{}
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5490,7 +5555,7 @@ func (x *AttemptRef) String() string {
 func (*AttemptRef) ProtoMessage() {}
 
 func (x *AttemptRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[41]
+	mi := &file_wire_log_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5540,7 +5605,7 @@ type TimerState struct {
 
 func (x *TimerState) Reset() {
 	*x = TimerState{}
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5552,7 +5617,7 @@ func (x *TimerState) String() string {
 func (*TimerState) ProtoMessage() {}
 
 func (x *TimerState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[42]
+	mi := &file_wire_log_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5678,7 +5743,7 @@ type StreamRecord struct {
 
 func (x *StreamRecord) Reset() {
 	*x = StreamRecord{}
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5690,7 +5755,7 @@ func (x *StreamRecord) String() string {
 func (*StreamRecord) ProtoMessage() {}
 
 func (x *StreamRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[43]
+	mi := &file_wire_log_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5805,7 +5870,7 @@ type TaskLosses struct {
 
 func (x *TaskLosses) Reset() {
 	*x = TaskLosses{}
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5817,7 +5882,7 @@ func (x *TaskLosses) String() string {
 func (*TaskLosses) ProtoMessage() {}
 
 func (x *TaskLosses) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[44]
+	mi := &file_wire_log_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5872,7 +5937,7 @@ type KeptFailure struct {
 
 func (x *KeptFailure) Reset() {
 	*x = KeptFailure{}
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5884,7 +5949,7 @@ func (x *KeptFailure) String() string {
 func (*KeptFailure) ProtoMessage() {}
 
 func (x *KeptFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[45]
+	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5949,7 +6014,7 @@ type ResolveFailure struct {
 
 func (x *ResolveFailure) Reset() {
 	*x = ResolveFailure{}
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5961,7 +6026,7 @@ func (x *ResolveFailure) String() string {
 func (*ResolveFailure) ProtoMessage() {}
 
 func (x *ResolveFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[46]
+	mi := &file_wire_log_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6012,7 +6077,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6024,7 +6089,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[47]
+	mi := &file_wire_log_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6116,7 +6181,7 @@ type StreamSend struct {
 
 func (x *StreamSend) Reset() {
 	*x = StreamSend{}
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6128,7 +6193,7 @@ func (x *StreamSend) String() string {
 func (*StreamSend) ProtoMessage() {}
 
 func (x *StreamSend) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[48]
+	mi := &file_wire_log_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6164,7 +6229,7 @@ type TaskReceipt struct {
 
 func (x *TaskReceipt) Reset() {
 	*x = TaskReceipt{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6176,7 +6241,7 @@ func (x *TaskReceipt) String() string {
 func (*TaskReceipt) ProtoMessage() {}
 
 func (x *TaskReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6213,7 +6278,7 @@ type TaskCall struct {
 
 func (x *TaskCall) Reset() {
 	*x = TaskCall{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6225,7 +6290,7 @@ func (x *TaskCall) String() string {
 func (*TaskCall) ProtoMessage() {}
 
 func (x *TaskCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6274,7 +6339,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6286,7 +6351,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6361,7 +6426,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6373,7 +6438,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6437,7 +6502,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6449,7 +6514,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6493,7 +6558,7 @@ type CloseUnowned struct {
 
 func (x *CloseUnowned) Reset() {
 	*x = CloseUnowned{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6505,7 +6570,7 @@ func (x *CloseUnowned) String() string {
 func (*CloseUnowned) ProtoMessage() {}
 
 func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6558,7 +6623,7 @@ type BeginRestore struct {
 
 func (x *BeginRestore) Reset() {
 	*x = BeginRestore{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6635,7 @@ func (x *BeginRestore) String() string {
 func (*BeginRestore) ProtoMessage() {}
 
 func (x *BeginRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +6759,7 @@ type StageRestore struct {
 
 func (x *StageRestore) Reset() {
 	*x = StageRestore{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6706,7 +6771,7 @@ func (x *StageRestore) String() string {
 func (*StageRestore) ProtoMessage() {}
 
 func (x *StageRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6758,13 +6823,14 @@ type RestorePage struct {
 	Keys          []*Change              `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
 	Timers        []*TimerChange         `protobuf:"bytes,2,rep,name=timers,proto3" json:"timers,omitempty"`
 	Collection    *CollectionChange      `protobuf:"bytes,3,opt,name=collection,proto3" json:"collection,omitempty"` // its items follow those of earlier pages, by name and key
+	Listing       *Listing               `protobuf:"bytes,4,opt,name=listing,proto3" json:"listing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestorePage) Reset() {
 	*x = RestorePage{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6776,7 +6842,7 @@ func (x *RestorePage) String() string {
 func (*RestorePage) ProtoMessage() {}
 
 func (x *RestorePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6808,6 +6874,13 @@ func (x *RestorePage) GetCollection() *CollectionChange {
 	return nil
 }
 
+func (x *RestorePage) GetListing() *Listing {
+	if x != nil {
+		return x.Listing
+	}
+	return nil
+}
+
 // EndRestore turns the pages of a restore into a new life of the session, whose first epoch it returns in Result.epoch,
 // or drops them. In either case it is a duplicate if the session has been restored. Refusals: CHANGE_MISMATCH as in
 // StageRestore, and those of BeginRestore.
@@ -6826,7 +6899,7 @@ type EndRestore struct {
 
 func (x *EndRestore) Reset() {
 	*x = EndRestore{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6838,7 +6911,7 @@ func (x *EndRestore) String() string {
 func (*EndRestore) ProtoMessage() {}
 
 func (x *EndRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6911,7 +6984,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6923,7 +6996,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6973,7 +7046,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6985,7 +7058,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7060,7 +7133,7 @@ type Inherit struct {
 
 func (x *Inherit) Reset() {
 	*x = Inherit{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7072,7 +7145,7 @@ func (x *Inherit) String() string {
 func (*Inherit) ProtoMessage() {}
 
 func (x *Inherit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7133,7 +7206,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7145,7 +7218,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7201,7 +7274,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7213,7 +7286,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7326,7 +7399,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7411,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7379,7 +7452,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7391,7 +7464,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7457,7 +7530,7 @@ type BatchedPivot struct {
 
 func (x *BatchedPivot) Reset() {
 	*x = BatchedPivot{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7469,7 +7542,7 @@ func (x *BatchedPivot) String() string {
 func (*BatchedPivot) ProtoMessage() {}
 
 func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7518,7 +7591,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7530,7 +7603,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7566,7 +7639,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7651,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7625,7 +7698,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7637,7 +7710,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7704,7 +7777,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7716,7 +7789,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7767,7 +7840,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7779,7 +7852,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7817,7 +7890,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7829,7 +7902,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7871,7 +7944,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7883,7 +7956,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7910,7 +7983,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7922,7 +7995,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7948,7 +8021,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7960,7 +8033,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8064,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8003,7 +8076,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8068,7 +8141,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8080,7 +8153,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8125,7 +8198,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8137,7 +8210,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8192,7 +8265,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8204,7 +8277,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8313,7 +8386,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8325,7 +8398,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8387,7 +8460,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8399,7 +8472,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8467,7 +8540,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8479,7 +8552,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8543,7 +8616,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8555,7 +8628,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8630,7 +8703,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8642,7 +8715,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8692,7 +8765,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8704,7 +8777,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +8817,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8756,7 +8829,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8846,7 +8919,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8858,7 +8931,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8950,7 +9023,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8962,7 +9035,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9018,7 +9091,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9030,7 +9103,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9076,7 +9149,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9088,7 +9161,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9188,7 +9261,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9200,7 +9273,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9242,7 +9315,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9254,7 +9327,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9293,7 +9366,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9305,7 +9378,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9361,7 +9434,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9373,7 +9446,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9418,7 +9491,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9430,7 +9503,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9528,7 +9601,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9540,7 +9613,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9612,7 +9685,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9624,7 +9697,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9670,7 +9743,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9682,7 +9755,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9728,7 +9801,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9740,7 +9813,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9797,7 +9870,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9809,7 +9882,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9882,7 +9955,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9894,7 +9967,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9995,7 +10068,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10007,7 +10080,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10051,7 +10124,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10063,7 +10136,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10100,7 +10173,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10112,7 +10185,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10169,7 +10242,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10181,7 +10254,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10303,7 +10376,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10315,7 +10388,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10365,7 +10438,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10377,7 +10450,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10425,7 +10498,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10437,7 +10510,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10551,7 +10624,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10563,7 +10636,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10606,7 +10679,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10618,7 +10691,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10656,7 +10729,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10668,7 +10741,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10720,7 +10793,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10732,7 +10805,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10858,7 +10931,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10870,7 +10943,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10950,7 +11023,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10962,7 +11035,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11016,7 +11089,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11028,7 +11101,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11086,7 +11159,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11098,7 +11171,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11145,7 +11218,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11157,7 +11230,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11231,7 +11304,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11243,7 +11316,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11405,7 +11478,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11417,7 +11490,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11478,7 +11551,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11490,7 +11563,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11568,7 +11641,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11580,7 +11653,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11624,7 +11697,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11636,7 +11709,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11680,7 +11753,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11692,7 +11765,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11742,7 +11815,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11754,7 +11827,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11792,7 +11865,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11804,7 +11877,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11846,7 +11919,7 @@ type KeptBackupParts struct {
 
 func (x *KeptBackupParts) Reset() {
 	*x = KeptBackupParts{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11858,7 +11931,7 @@ func (x *KeptBackupParts) String() string {
 func (*KeptBackupParts) ProtoMessage() {}
 
 func (x *KeptBackupParts) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11886,7 +11959,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11898,7 +11971,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11930,7 +12003,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11942,7 +12015,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11989,7 +12062,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12001,7 +12074,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12055,7 +12128,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12067,7 +12140,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12123,7 +12196,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12135,7 +12208,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12164,7 +12237,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12176,7 +12249,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12220,7 +12293,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12232,7 +12305,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12378,7 +12451,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12390,7 +12463,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12466,7 +12539,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12478,7 +12551,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12534,7 +12607,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12546,7 +12619,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12625,7 +12698,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12637,7 +12710,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12729,7 +12802,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12741,7 +12814,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12784,7 +12857,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12796,7 +12869,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12892,7 +12965,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12904,7 +12977,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13058,7 +13131,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13070,7 +13143,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13105,7 +13178,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13117,7 +13190,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13161,7 +13234,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13173,7 +13246,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13258,7 +13331,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13270,7 +13343,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13320,7 +13393,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13332,7 +13405,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13454,8 +13527,9 @@ type SessionRow struct {
 	SlotRecord     uint64 `protobuf:"varint,602,opt,name=slot_record,json=slotRecord,proto3" json:"slot_record,omitempty"`
 	StateBytes     uint64 `protobuf:"varint,20,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`       // of keys and timers, counted against StateBytesMax
 	OutboxPushes   uint32 `protobuf:"varint,21,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"` // the number of pushes in the outbox, which ends with the last push
-	// partial is set if state, outbox, timers, members and the replies of clients are left out.
+	// partial is set if state, outbox, timers, members, listing and the replies of clients are left out.
 	Partial       bool          `protobuf:"varint,22,opt,name=partial,proto3" json:"partial,omitempty"`
+	Listing       *Listing      `protobuf:"bytes,45,opt,name=listing,proto3" json:"listing,omitempty"`
 	Collections   []*Collection `protobuf:"bytes,40,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name. No row has their items
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -13463,7 +13537,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13475,7 +13549,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13752,6 +13826,13 @@ func (x *SessionRow) GetPartial() bool {
 	return false
 }
 
+func (x *SessionRow) GetListing() *Listing {
+	if x != nil {
+		return x.Listing
+	}
+	return nil
+}
+
 func (x *SessionRow) GetCollections() []*Collection {
 	if x != nil {
 		return x.Collections
@@ -13790,7 +13871,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13802,7 +13883,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14000,7 +14081,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14012,7 +14093,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14195,7 +14276,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14207,7 +14288,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14245,7 +14326,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14257,7 +14338,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14310,7 +14391,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14322,7 +14403,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14379,7 +14460,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14391,7 +14472,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14435,7 +14516,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14447,7 +14528,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14584,7 +14665,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14596,7 +14677,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14626,7 +14707,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14638,7 +14719,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14679,7 +14760,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14691,7 +14772,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14714,7 +14795,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14726,7 +14807,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14772,7 +14853,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14784,7 +14865,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14842,7 +14923,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14854,7 +14935,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14905,7 +14986,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14917,7 +14998,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14978,7 +15059,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14990,7 +15071,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15150,7 +15231,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15162,7 +15243,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15283,7 +15364,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15295,7 +15376,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15349,7 +15430,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15361,7 +15442,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15461,7 +15542,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15473,7 +15554,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15524,7 +15605,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15536,7 +15617,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15621,7 +15702,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15633,7 +15714,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15671,7 +15752,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15683,7 +15764,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15730,7 +15811,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15742,7 +15823,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15850,7 +15931,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15862,7 +15943,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15917,7 +15998,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15929,7 +16010,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15999,7 +16080,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16011,7 +16092,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16082,7 +16163,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16094,7 +16175,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16129,7 +16210,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16141,7 +16222,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16179,7 +16260,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16191,7 +16272,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16242,7 +16323,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16254,7 +16335,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16291,7 +16372,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16303,7 +16384,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16338,7 +16419,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16350,7 +16431,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16378,7 +16459,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16390,7 +16471,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16412,7 +16493,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16424,7 +16505,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16457,7 +16538,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16469,7 +16550,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16524,7 +16605,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16536,7 +16617,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16587,7 +16668,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16599,7 +16680,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16649,7 +16730,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16661,7 +16742,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16766,7 +16847,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16778,7 +16859,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16810,7 +16891,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16822,7 +16903,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16872,7 +16953,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16884,7 +16965,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16915,7 +16996,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16927,7 +17008,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16973,7 +17054,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16985,7 +17066,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17037,7 +17118,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17049,7 +17130,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17094,7 +17175,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17106,7 +17187,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17148,7 +17229,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17160,7 +17241,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17240,7 +17321,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17252,7 +17333,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17287,7 +17368,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17299,7 +17380,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17321,7 +17402,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17333,7 +17414,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17362,7 +17443,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17374,7 +17455,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17410,7 +17491,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17422,7 +17503,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17500,7 +17581,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17512,7 +17593,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17855,7 +17936,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\x92\a\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xc4\a\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -17881,9 +17962,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\amembers\x18\x11 \x03(\v2\x1b.baton.wire.v1.MemberChangeR\amembers\x12\x14\n" +
 	"\x05close\x18\x12 \x01(\bR\x05close\x12A\n" +
 	"\vcollections\x18\x1e \x03(\v2\x1f.baton.wire.v1.CollectionChangeR\vcollections\x12#\n" +
-	"\rshared_values\x18& \x03(\fR\fsharedValues\x12\x17\n" +
+	"\rshared_values\x18& \x03(\fR\fsharedValues\x120\n" +
+	"\alisting\x18- \x01(\v2\x16.baton.wire.v1.ListingR\alisting\x12\x17\n" +
 	"\ano_room\x18% \x01(\bR\x06noRoomB\b\n" +
-	"\x06origin\"}\n" +
+	"\x06origin\"M\n" +
+	"\aListing\x12\x12\n" +
+	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x14\n" +
+	"\x05order\x18\x02 \x01(\x12R\x05order\x12\x18\n" +
+	"\asummary\x18\x03 \x01(\fR\asummary\"}\n" +
 	"\fClientOrigin\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\fR\binstance\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x12\n" +
@@ -18100,13 +18186,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
 	"\arestore\x18\x03 \x01(\x04R\arestore\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12.\n" +
-	"\x04page\x18\x05 \x01(\v2\x1a.baton.wire.v1.RestorePageR\x04page\"\xad\x01\n" +
+	"\x04page\x18\x05 \x01(\v2\x1a.baton.wire.v1.RestorePageR\x04page\"\xdf\x01\n" +
 	"\vRestorePage\x12)\n" +
 	"\x04keys\x18\x01 \x03(\v2\x15.baton.wire.v1.ChangeR\x04keys\x122\n" +
 	"\x06timers\x18\x02 \x03(\v2\x1a.baton.wire.v1.TimerChangeR\x06timers\x12?\n" +
 	"\n" +
 	"collection\x18\x03 \x01(\v2\x1f.baton.wire.v1.CollectionChangeR\n" +
-	"collection\"\xcf\x01\n" +
+	"collection\x120\n" +
+	"\alisting\x18\x04 \x01(\v2\x16.baton.wire.v1.ListingR\alisting\"\xcf\x01\n" +
 	"\n" +
 	"EndRestore\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
@@ -18741,7 +18828,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\x89\v\n" +
+	" \x01(\bR\fprocessEnded\"\xbb\v\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -18793,7 +18880,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vstate_bytes\x18\x14 \x01(\x04R\n" +
 	"stateBytes\x12#\n" +
 	"\routbox_pushes\x18\x15 \x01(\rR\foutboxPushes\x12\x18\n" +
-	"\apartial\x18\x16 \x01(\bR\apartial\x12;\n" +
+	"\apartial\x18\x16 \x01(\bR\apartial\x120\n" +
+	"\alisting\x18- \x01(\v2\x16.baton.wire.v1.ListingR\alisting\x12;\n" +
 	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\"\xa8\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
@@ -19245,7 +19333,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 199)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 200)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -19288,181 +19376,182 @@ var file_wire_log_proto_goTypes = []any{
 	(*Reply)(nil),             // 38: baton.wire.v1.Reply
 	(*KeyedCall)(nil),         // 39: baton.wire.v1.KeyedCall
 	(*Write)(nil),             // 40: baton.wire.v1.Write
-	(*ClientOrigin)(nil),      // 41: baton.wire.v1.ClientOrigin
-	(*NodeOrigin)(nil),        // 42: baton.wire.v1.NodeOrigin
-	(*TimerOrigin)(nil),       // 43: baton.wire.v1.TimerOrigin
-	(*Delivery)(nil),          // 44: baton.wire.v1.Delivery
-	(*HookOrigin)(nil),        // 45: baton.wire.v1.HookOrigin
-	(*Message)(nil),           // 46: baton.wire.v1.Message
-	(*MessageOpen)(nil),       // 47: baton.wire.v1.MessageOpen
-	(*Member)(nil),            // 48: baton.wire.v1.Member
-	(*MemberChange)(nil),      // 49: baton.wire.v1.MemberChange
-	(*TimerID)(nil),           // 50: baton.wire.v1.TimerID
-	(*Timer)(nil),             // 51: baton.wire.v1.Timer
-	(*TimerChange)(nil),       // 52: baton.wire.v1.TimerChange
-	(*Attempt)(nil),           // 53: baton.wire.v1.Attempt
-	(*AttemptRef)(nil),        // 54: baton.wire.v1.AttemptRef
-	(*TimerState)(nil),        // 55: baton.wire.v1.TimerState
-	(*StreamRecord)(nil),      // 56: baton.wire.v1.StreamRecord
-	(*TaskLosses)(nil),        // 57: baton.wire.v1.TaskLosses
-	(*KeptFailure)(nil),       // 58: baton.wire.v1.KeptFailure
-	(*ResolveFailure)(nil),    // 59: baton.wire.v1.ResolveFailure
-	(*TaskReport)(nil),        // 60: baton.wire.v1.TaskReport
-	(*StreamSend)(nil),        // 61: baton.wire.v1.StreamSend
-	(*TaskReceipt)(nil),       // 62: baton.wire.v1.TaskReceipt
-	(*TaskCall)(nil),          // 63: baton.wire.v1.TaskCall
-	(*Cancel)(nil),            // 64: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 65: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 66: baton.wire.v1.CloseSession
-	(*CloseUnowned)(nil),      // 67: baton.wire.v1.CloseUnowned
-	(*BeginRestore)(nil),      // 68: baton.wire.v1.BeginRestore
-	(*StageRestore)(nil),      // 69: baton.wire.v1.StageRestore
-	(*RestorePage)(nil),       // 70: baton.wire.v1.RestorePage
-	(*EndRestore)(nil),        // 71: baton.wire.v1.EndRestore
-	(*BindClose)(nil),         // 72: baton.wire.v1.BindClose
-	(*Assign)(nil),            // 73: baton.wire.v1.Assign
-	(*Inherit)(nil),           // 74: baton.wire.v1.Inherit
-	(*Expire)(nil),            // 75: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 76: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 77: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 78: baton.wire.v1.CommitPivot
-	(*BatchedPivot)(nil),      // 79: baton.wire.v1.BatchedPivot
-	(*AbortMigration)(nil),    // 80: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 81: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 82: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),             // 83: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),        // 84: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),        // 85: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),        // 86: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 87: baton.wire.v1.Locate
-	(*Tick)(nil),              // 88: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 89: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 90: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 91: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 92: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 93: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 94: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 95: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 96: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 97: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 98: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 99: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 100: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 101: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 102: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 103: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 104: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 105: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 106: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 107: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 108: baton.wire.v1.SetLimits
-	(*Tuning)(nil),            // 109: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 110: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 111: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 112: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 113: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 114: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 115: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 116: baton.wire.v1.Maker
-	(*Trust)(nil),             // 117: baton.wire.v1.Trust
-	(*Credential)(nil),        // 118: baton.wire.v1.Credential
-	(*Succession)(nil),        // 119: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 120: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 121: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 122: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 123: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 124: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 125: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 126: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 127: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 128: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 129: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 130: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 131: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 132: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 133: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 134: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 135: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 136: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 137: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 138: baton.wire.v1.LockOut
-	(*KeptBackupParts)(nil),   // 139: baton.wire.v1.KeptBackupParts
-	(*RevokeAPIToken)(nil),    // 140: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 141: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 142: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 143: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 144: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 145: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 146: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 147: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 148: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 149: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 150: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 151: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 152: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 153: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 154: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 155: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 156: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 157: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 158: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 159: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 160: baton.wire.v1.Migration
-	(*Job)(nil),               // 161: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 162: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 163: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 164: baton.wire.v1.Revocation
-	(*Row)(nil),               // 165: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 166: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 167: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 168: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 169: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 170: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 171: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 172: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 173: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 174: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 175: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 176: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 177: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 178: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 179: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 180: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 181: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 182: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 183: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 184: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 185: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 186: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 187: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 188: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 189: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 190: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 191: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 192: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 193: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 194: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 195: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 196: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 197: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 198: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 199: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 200: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 201: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 202: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 203: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 204: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 205: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 206: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 207: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 208: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 209: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 210: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 211: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 212: baton.wire.v1.Code
-	(*Login)(nil),             // 213: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 214: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 215: baton.wire.v1.Permission
+	(*Listing)(nil),           // 41: baton.wire.v1.Listing
+	(*ClientOrigin)(nil),      // 42: baton.wire.v1.ClientOrigin
+	(*NodeOrigin)(nil),        // 43: baton.wire.v1.NodeOrigin
+	(*TimerOrigin)(nil),       // 44: baton.wire.v1.TimerOrigin
+	(*Delivery)(nil),          // 45: baton.wire.v1.Delivery
+	(*HookOrigin)(nil),        // 46: baton.wire.v1.HookOrigin
+	(*Message)(nil),           // 47: baton.wire.v1.Message
+	(*MessageOpen)(nil),       // 48: baton.wire.v1.MessageOpen
+	(*Member)(nil),            // 49: baton.wire.v1.Member
+	(*MemberChange)(nil),      // 50: baton.wire.v1.MemberChange
+	(*TimerID)(nil),           // 51: baton.wire.v1.TimerID
+	(*Timer)(nil),             // 52: baton.wire.v1.Timer
+	(*TimerChange)(nil),       // 53: baton.wire.v1.TimerChange
+	(*Attempt)(nil),           // 54: baton.wire.v1.Attempt
+	(*AttemptRef)(nil),        // 55: baton.wire.v1.AttemptRef
+	(*TimerState)(nil),        // 56: baton.wire.v1.TimerState
+	(*StreamRecord)(nil),      // 57: baton.wire.v1.StreamRecord
+	(*TaskLosses)(nil),        // 58: baton.wire.v1.TaskLosses
+	(*KeptFailure)(nil),       // 59: baton.wire.v1.KeptFailure
+	(*ResolveFailure)(nil),    // 60: baton.wire.v1.ResolveFailure
+	(*TaskReport)(nil),        // 61: baton.wire.v1.TaskReport
+	(*StreamSend)(nil),        // 62: baton.wire.v1.StreamSend
+	(*TaskReceipt)(nil),       // 63: baton.wire.v1.TaskReceipt
+	(*TaskCall)(nil),          // 64: baton.wire.v1.TaskCall
+	(*Cancel)(nil),            // 65: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 66: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 67: baton.wire.v1.CloseSession
+	(*CloseUnowned)(nil),      // 68: baton.wire.v1.CloseUnowned
+	(*BeginRestore)(nil),      // 69: baton.wire.v1.BeginRestore
+	(*StageRestore)(nil),      // 70: baton.wire.v1.StageRestore
+	(*RestorePage)(nil),       // 71: baton.wire.v1.RestorePage
+	(*EndRestore)(nil),        // 72: baton.wire.v1.EndRestore
+	(*BindClose)(nil),         // 73: baton.wire.v1.BindClose
+	(*Assign)(nil),            // 74: baton.wire.v1.Assign
+	(*Inherit)(nil),           // 75: baton.wire.v1.Inherit
+	(*Expire)(nil),            // 76: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 77: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 78: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 79: baton.wire.v1.CommitPivot
+	(*BatchedPivot)(nil),      // 80: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),    // 81: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 82: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 83: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),             // 84: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),        // 85: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),        // 86: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 87: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 88: baton.wire.v1.Locate
+	(*Tick)(nil),              // 89: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 90: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 91: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 92: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 93: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 94: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 95: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 96: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 97: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 98: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 99: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 100: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 101: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 102: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 103: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 104: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 105: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 106: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 107: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 108: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 109: baton.wire.v1.SetLimits
+	(*Tuning)(nil),            // 110: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 111: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 112: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 113: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 114: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 115: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 116: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 117: baton.wire.v1.Maker
+	(*Trust)(nil),             // 118: baton.wire.v1.Trust
+	(*Credential)(nil),        // 119: baton.wire.v1.Credential
+	(*Succession)(nil),        // 120: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 121: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 122: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 123: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 124: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 125: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 126: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 127: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 128: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 129: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 130: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 131: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 132: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 133: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 134: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 135: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 136: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 137: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 138: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 139: baton.wire.v1.LockOut
+	(*KeptBackupParts)(nil),   // 140: baton.wire.v1.KeptBackupParts
+	(*RevokeAPIToken)(nil),    // 141: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 142: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 143: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 144: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 145: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 146: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 147: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 148: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 149: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 150: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 151: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 152: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 153: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 154: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 155: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 156: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 157: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 158: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 159: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 160: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 161: baton.wire.v1.Migration
+	(*Job)(nil),               // 162: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 163: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 164: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 165: baton.wire.v1.Revocation
+	(*Row)(nil),               // 166: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 167: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 168: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 169: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 170: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 171: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 172: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 173: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 174: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 175: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 176: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 177: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 178: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 179: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 180: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 181: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 182: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 183: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 184: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 185: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 186: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 187: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 188: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 189: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 190: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 191: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 192: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 193: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 194: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 195: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 196: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 197: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 198: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 199: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 200: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 201: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 202: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 203: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 204: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 205: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 206: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 207: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 208: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 209: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 210: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 211: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 212: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 213: baton.wire.v1.Code
+	(*Login)(nil),             // 214: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 215: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 216: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -19475,331 +19564,334 @@ var file_wire_log_proto_depIdxs = []int32{
 	29,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	30,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	40,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	64,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	65,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	66,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	73,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	75,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	76,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	78,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	80,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	81,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	86,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	87,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	88,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	92,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	93,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	94,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	95,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	65,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	66,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	67,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	74,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	76,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	77,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	79,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	81,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	82,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	87,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	88,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	89,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	93,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	94,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	95,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	96,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	96,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	97,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	98,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	124, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	131, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
-	74,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	99,  // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	108, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	112, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	145, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	143, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	113, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	141, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	142, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	82,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	89,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	115, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	140, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	169, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	189, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	190, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	191, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	192, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	193, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	194, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	195, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	196, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	197, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	198, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	199, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	200, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	201, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	202, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	203, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	204, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	206, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	207, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	72,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	83,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	186, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	185, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	84,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	85,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	67,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	68,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	69,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	71,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	137, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	208, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	209, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	212, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	97,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	98,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	99,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	125, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	132, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	75,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
+	100, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	109, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	113, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	146, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	144, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	114, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	142, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	143, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	83,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	90,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	116, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	141, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	170, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	190, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	191, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	192, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	193, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	194, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	195, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	196, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	197, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	198, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	199, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	200, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	201, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	202, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	203, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	204, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	205, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	207, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	208, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	73,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	84,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	187, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	186, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	85,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	86,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	68,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	69,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	70,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	72,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	138, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	209, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	210, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	213, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	159, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	160, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	160, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	161, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	161, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	102, // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	181, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	162, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	103, // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	182, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	212, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	213, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	188, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	189, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	213, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	214, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
 	35,  // 101: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	54,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	55,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	212, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	213, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	41,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	42,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	43,  // 109: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	44,  // 110: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	45,  // 111: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	42,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	43,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	44,  // 109: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	45,  // 110: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	46,  // 111: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
 	38,  // 112: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
 	31,  // 113: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	52,  // 114: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	46,  // 115: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	49,  // 116: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	53,  // 114: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	47,  // 115: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	50,  // 116: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
 	33,  // 117: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	18,  // 118: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 119: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	54,  // 120: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	50,  // 121: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	212, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	212, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 124: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	48,  // 125: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 126: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	50,  // 127: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	55,  // 128: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	53,  // 129: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	50,  // 130: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	55,  // 131: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	53,  // 132: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 133: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	50,  // 134: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 135: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	58,  // 136: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	56,  // 137: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
-	38,  // 138: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	57,  // 139: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	214, // 140: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	38,  // 141: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 142: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 143: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 144: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 145: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	57,  // 146: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	61,  // 147: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	54,  // 148: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 149: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 150: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 151: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	70,  // 152: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 153: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	52,  // 154: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 155: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	164, // 156: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 157: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 158: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	91,  // 159: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 160: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
-	18,  // 161: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 162: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 163: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	77,  // 164: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	79,  // 165: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 166: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	91,  // 167: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 168: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 169: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 170: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 171: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 172: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 173: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 174: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	91,  // 175: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 176: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	90,  // 177: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 178: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 179: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	90,  // 180: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 181: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	212, // 182: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	116, // 183: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	100, // 184: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 185: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	212, // 186: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	101, // 187: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	101, // 188: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	105, // 189: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	107, // 190: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	102, // 191: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	110, // 192: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	110, // 193: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	111, // 194: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	109, // 195: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	109, // 196: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
-	9,   // 197: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	215, // 198: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	110, // 199: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	114, // 200: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	116, // 201: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	118, // 202: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	119, // 203: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	120, // 204: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	122, // 205: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	123, // 206: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	121, // 207: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	116, // 208: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	126, // 209: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	132, // 210: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	132, // 211: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	127, // 212: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	128, // 213: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	129, // 214: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	129, // 215: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	127, // 216: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	132, // 217: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	132, // 218: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	126, // 219: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	130, // 220: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	134, // 221: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	135, // 222: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	136, // 223: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	117, // 224: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	138, // 225: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	95,  // 226: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	139, // 227: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
-	18,  // 228: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	211, // 229: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 230: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	152, // 231: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	149, // 232: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	110, // 233: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	110, // 234: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	147, // 235: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	109, // 236: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	148, // 237: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	151, // 238: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 239: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 240: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 241: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 242: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	155, // 243: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 244: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 245: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	154, // 246: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 247: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	156, // 248: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	157, // 249: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	158, // 250: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 251: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 252: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 253: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 254: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 255: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 256: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 257: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 258: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	77,  // 259: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 260: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 261: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	90,  // 262: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 263: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	212, // 264: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	162, // 265: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	91,  // 266: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 267: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	212, // 268: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	167, // 269: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	165, // 270: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	111, // 271: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	106, // 272: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	104, // 273: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	103, // 274: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	168, // 275: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 276: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	172, // 277: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	170, // 278: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	171, // 279: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	171, // 280: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	173, // 281: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	170, // 282: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	179, // 283: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	153, // 284: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	175, // 285: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	152, // 286: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	114, // 287: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	117, // 288: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	110, // 289: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	110, // 290: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	111, // 291: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	109, // 292: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	121, // 293: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	164, // 294: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	174, // 295: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	199, // 296: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	178, // 297: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	180, // 298: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	181, // 299: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	212, // 300: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 301: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 302: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	164, // 303: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 304: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	165, // 305: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	165, // 306: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	171, // 307: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	171, // 308: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 309: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	174, // 310: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	176, // 311: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	171, // 312: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	171, // 313: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	171, // 314: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	187, // 315: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	182, // 316: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	183, // 317: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	165, // 318: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	164, // 319: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	184, // 320: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	171, // 321: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	171, // 322: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	171, // 323: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 324: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	181, // 325: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	174, // 326: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	179, // 327: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	205, // 328: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	174, // 329: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	330, // [330:330] is the sub-list for method output_type
-	330, // [330:330] is the sub-list for method input_type
-	330, // [330:330] is the sub-list for extension type_name
-	330, // [330:330] is the sub-list for extension extendee
-	0,   // [0:330] is the sub-list for field type_name
+	41,  // 118: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
+	18,  // 119: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 120: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	55,  // 121: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	51,  // 122: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	213, // 123: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	213, // 124: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	48,  // 125: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	49,  // 126: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 127: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	51,  // 128: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	56,  // 129: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	54,  // 130: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	51,  // 131: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	56,  // 132: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	54,  // 133: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 134: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	51,  // 135: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 136: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	59,  // 137: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	57,  // 138: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	38,  // 139: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	58,  // 140: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	215, // 141: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	38,  // 142: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	51,  // 143: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 144: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	55,  // 145: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 146: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	58,  // 147: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	62,  // 148: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	55,  // 149: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 150: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 151: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 152: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	71,  // 153: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 154: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	53,  // 155: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 156: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	41,  // 157: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	165, // 158: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 159: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 160: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	92,  // 161: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 162: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
+	18,  // 163: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 164: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 165: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	78,  // 166: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	80,  // 167: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 168: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	92,  // 169: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 170: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 171: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 172: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 173: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 174: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 175: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 176: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	92,  // 177: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 178: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	91,  // 179: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 180: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 181: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	91,  // 182: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 183: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	213, // 184: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	117, // 185: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	101, // 186: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 187: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	213, // 188: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	102, // 189: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	102, // 190: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	106, // 191: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	108, // 192: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	103, // 193: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	111, // 194: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	111, // 195: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	112, // 196: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	110, // 197: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	110, // 198: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
+	9,   // 199: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	216, // 200: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	111, // 201: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	115, // 202: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	117, // 203: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	119, // 204: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	120, // 205: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	121, // 206: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	123, // 207: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	124, // 208: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	122, // 209: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	117, // 210: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	127, // 211: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	133, // 212: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	133, // 213: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	128, // 214: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	129, // 215: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	130, // 216: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	130, // 217: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	128, // 218: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	133, // 219: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	133, // 220: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	127, // 221: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	131, // 222: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	135, // 223: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	136, // 224: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	137, // 225: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	118, // 226: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	139, // 227: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	96,  // 228: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	140, // 229: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
+	18,  // 230: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	212, // 231: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 232: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	153, // 233: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	150, // 234: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	111, // 235: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	111, // 236: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	148, // 237: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	110, // 238: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	149, // 239: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	152, // 240: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 241: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 242: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 243: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 244: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	156, // 245: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 246: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 247: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	155, // 248: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 249: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	157, // 250: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	158, // 251: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	159, // 252: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	52,  // 253: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	49,  // 254: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 255: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	41,  // 256: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 257: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 258: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 259: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 260: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 261: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	78,  // 262: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 263: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 264: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	91,  // 265: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 266: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	213, // 267: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	163, // 268: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	92,  // 269: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 270: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	213, // 271: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	168, // 272: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	166, // 273: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	112, // 274: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	107, // 275: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	105, // 276: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	104, // 277: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	169, // 278: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 279: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	173, // 280: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	171, // 281: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	172, // 282: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	172, // 283: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	174, // 284: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	171, // 285: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	180, // 286: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	154, // 287: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	176, // 288: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	153, // 289: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	115, // 290: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	118, // 291: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	111, // 292: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	111, // 293: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	112, // 294: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	110, // 295: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	122, // 296: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	165, // 297: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	175, // 298: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	200, // 299: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	179, // 300: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	181, // 301: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	182, // 302: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	213, // 303: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	47,  // 304: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	47,  // 305: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	165, // 306: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 307: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	166, // 308: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	166, // 309: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	172, // 310: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 311: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 312: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	175, // 313: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	177, // 314: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	172, // 315: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 316: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 317: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	188, // 318: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	183, // 319: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	184, // 320: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	166, // 321: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	165, // 322: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	185, // 323: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	172, // 324: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 325: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 326: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	47,  // 327: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	182, // 328: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	175, // 329: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	180, // 330: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	206, // 331: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	175, // 332: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	333, // [333:333] is the sub-list for method output_type
+	333, // [333:333] is the sub-list for method input_type
+	333, // [333:333] is the sub-list for extension type_name
+	333, // [333:333] is the sub-list for extension extendee
+	0,   // [0:333] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -19895,8 +19987,8 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[96].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[118].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[97].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[119].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -19906,12 +19998,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[120].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[121].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[153].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[154].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -19926,7 +20018,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   199,
+			NumMessages:   200,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

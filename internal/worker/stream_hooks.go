@@ -62,11 +62,15 @@ func (w *Worker) runStreamHook(tx *handler.Tx, r *request, payload []byte) ([]by
 	return nil, err
 }
 
+// featureLevel returns the cluster's level, as this node knows it.
+func (w *Worker) featureLevel() (level uint32) {
+	w.cfg.View(func(st *store.Reader) { level = st.FeatureLevel() })
+	return level
+}
+
 // openStream adds a stream's record, runs its open hook, and returns its id.
 func (w *Worker) openStream(tx *handler.Tx, call handler.Call, s handler.NewStream) ([]byte, error) {
-	var level uint32
-	w.cfg.View(func(st *store.Reader) { level = st.FeatureLevel() })
-	switch {
+	switch level := w.featureLevel(); {
 	case level < wire.StreamLevel:
 		return nil, wire.ErrNeedsLevel("a stream", wire.StreamLevel, level)
 	case !topic.IsName(s.Name) || s.InApp && !w.app.Hooks().Apps:

@@ -260,6 +260,7 @@ func New(cfg Config) *Worker {
 		progress:   progress{limit: cfg.StallAfter, checkedAt: cfg.Clock.Now()},
 		stallBegan: newBroadcast(),
 	}
+	w.app.FeatureLevel = w.featureLevel
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.shedder = newShedder(w.app, cfg.Clock.Now, cfg.Logger)
 	w.stateVersion = cfg.App.Hooks().StateVersion

@@ -92,8 +92,8 @@ func (r *Reader) Location(id string) *wire.Location {
 // the result has only the main row, and the owner reads the rest from its own replica.
 const SmallBytesMax = 16 << 10
 
-// Row returns a session with its keys, replies, timers, members and unacknowledged pushes, or nil if it does not exist.
-// The items of collections are not included. The cost grows with the size of the session.
+// Row returns a session with its keys, replies, timers, members, listing and unacknowledged pushes, or nil if it does
+// not exist. The items of collections are not included. The cost grows with the size of the session.
 func (r *Reader) Row(id string) *wire.SessionRow {
 	s := r.Header(id)
 	if s == nil {
@@ -189,6 +189,7 @@ func addWork(r table.Readable, s *Session, p *wire.SessionRow) {
 func describeWhole(r table.Readable, s *Session) *wire.SessionRow {
 	p := describeHeader(r, s)
 	addWork(r, s, p)
+	p.Listing = listingOf(r, s)
 	if s.stateBytes > 0 {
 		for e := range entries.In(&s.Rows).All(r) {
 			p.State = append(p.State, &wire.Change{Key: e.key, Value: e.value})

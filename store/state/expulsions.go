@@ -11,10 +11,11 @@ import (
 // (S9).
 
 // Expel expels users from a session: the authorizations that their logins have received so far become invalid, and the
-// application must be asked again.
+// application must be asked again. It also removes their tags from the session's listing.
 func (tx *Tx) Expel(s *Session, users []string) {
 	if len(users) > 0 {
 		s.Expulsions = s.Expulsions.After(users)
+		tx.removeUserTags(s, users)
 		tx.Emit(Event{Kind: EventAccess, Session: s.ID})
 	}
 }

@@ -134,6 +134,7 @@ func (tx *Tx) sweepVoidRows() {
 	}
 	departures, arrivals := tx.cell.GetDepartures(), tx.cell.GetArrivals()
 	tx.hasVoidRows = sweepVoid(tx, exported, func(e *exportedSession) bool { return e.number < departures })
+	tx.hasVoidRows = sweepVoid(tx, exportedTags, func(e *exportedTag) bool { return e.number < departures }) || tx.hasVoidRows
 	tx.hasVoidRows = sweepVoid(tx, imported, func(h *handoffKey) bool { return h.number < arrivals }) || tx.hasVoidRows
 	tx.hasVoidRows = sweepVoid(tx, staged, func(s *stagedSpace) bool { return s.number < arrivals }) || tx.hasVoidRows
 	tx.hasVoidRows = sweepVoid(tx, itemCopies, func(p *ItemCopy) bool { return p.number < departures }) || tx.hasVoidRows
@@ -144,12 +145,12 @@ func (tx *Tx) sweepVoidRows() {
 // deleted.
 func (r *Reader) HasVoidRows() bool {
 	departures, arrivals := r.cell.GetDepartures(), r.cell.GetArrivals()
-	return hasRowBelow(r, exported, departures) || hasRowBelow(r, itemCopies, departures) ||
+	return hasRowBelow(r, exported, departures) || hasRowBelow(r, exportedTags, departures) || hasRowBelow(r, itemCopies, departures) ||
 		hasRowBelow(r, staged, arrivals) || hasRowBelow(r, stagedCopies, arrivals)
 }
 
 // hasRowBelow reports whether t has a row of a handoff whose number is lower than the given one, which is a handoff
-// that has ended. The table's keys must begin with a handoffKey.
+// that has ended. The table's keys must begin with that number.
 func hasRowBelow[V any](r *Reader, t *table.Table[V], number uint64) bool {
 	for v := range t.All(r) {
 		first, _ := t.Key(table.NewKey(), v).CutUint()
@@ -242,6 +243,9 @@ func (r *Reader) headerToExport(s *Session) Session {
 // messages, of which p has copies.
 func (tx *Tx) Export(s *Session, p *wire.Parcel) {
 	header := tx.headerToExport(s)
+	for _, row := range tx.exportedTagsOf(s) {
+		exportedTags.Put(tx, row)
+	}
 	tx.takeSession(s)
 	exported.Put(tx, &exportedSession{tx.Cells().departing(s.ID), header, p})
 }
@@ -251,6 +255,9 @@ func (tx *Tx) Export(s *Session, p *wire.Parcel) {
 // state again.
 func (tx *Tx) TakeBack(session string) (*Session, *wire.Parcel) {
 	e := exported.Delete(tx, &exportedSession{handoffKey: tx.Cells().departing(session)})
+	for _, row := range tx.exportedTagsOf(&e.header) {
+		exportedTags.Delete(tx, row)
+	}
 	tx.rebase(&e.header, tx.ShiftFrom(e.parcel.GetTimeUs(), e.parcel.GetEntryTimeUs()))
 	return &e.header, e.parcel
 }

@@ -90,6 +90,9 @@ func (tx *Tx) StageRestorePage(v *Restore, page *wire.RestorePage) {
 			v.lastKey = c.Items[len(c.Items)-1].GetKey()
 		}
 	}
+	if l := page.GetListing(); l != nil {
+		tx.storeListing(&v.Draft, l) // no list has the session before TakeDraft
+	}
 	v.Pages++
 	tx.PutRestore(v)
 }
@@ -98,6 +101,7 @@ func (tx *Tx) StageRestorePage(v *Restore, page *wire.RestorePage) {
 // that session with AddSession.
 func (tx *Tx) TakeDraft(v *Restore) *Session {
 	restores.Delete(tx, v)
+	tx.addTagRows(&v.Draft)
 	return &v.Draft
 }
 

@@ -28,6 +28,10 @@ var Revocations = table.Declare(&table.Table[wire.Revocation]{
 // Revocation returns the revocation that has exactly the given session and identity, either of which may be empty, or
 // nil. To check a client's access, use Revoked.
 func (r *Reader) Revocation(session, identity string) *wire.Revocation {
+	return revocationOf(r, session, identity)
+}
+
+func revocationOf(r table.Readable, session, identity string) *wire.Revocation {
 	return Revocations.Get(r, table.NewKey().Text(session).Tail(identity))
 }
 

@@ -114,9 +114,9 @@ type Session struct {
 	Suspects       []byte
 	SuspectsNumber uint64
 
-	// Rows holds the session's keys, replies, timers, members and owner history: its rows of all tables with InSpace,
-	// except pushes and items. The rows count towards the byte budget and the session's quotas, move with the session,
-	// and are removed with it.
+	// Rows holds the session's keys, replies, timers, members, listing and owner history: its rows of all tables with
+	// InSpace, except pushes and items. The rows count towards the byte budget and the session's quotas, move with the
+	// session, and are removed with it.
 	Rows   table.Space
 	Pushes PushLog
 	// collections is sorted by name.
@@ -130,6 +130,7 @@ type Session struct {
 	timers, members, kept int
 	attempts              int // the number of tasks that are running
 	firstTimerUS          uint64
+	listingBytes          int // 0 exactly if the session has no listing
 }
 
 // Attachment records that a client instance is attached. The owner numbers the attachments of its epoch in rising order (S7).
@@ -172,6 +173,7 @@ func (s *Session) code(c *table.Coder) {
 	s.Pushes.code(c)
 	table.List(c, &s.collections, func(l *collection, c *table.Coder) { l.code(c, s.ID) })
 	codeExpulsions(c, &s.Expulsions)
+	table.Number(c, &s.listingBytes)
 }
 
 // isValid reports whether a session that comes from a snapshot or from another cell satisfies the invariants on which

@@ -9,13 +9,14 @@ import (
 )
 
 // SessionVisitor receives the sessions of a snapshot from ScanSessions. After each call of Session that returns true,
-// it gets that session's keys, then its timers, and then its items, sorted by collection and key.
+// it gets that session's keys, its timers, its listing if any, and then its items, sorted by collection and key.
 type SessionVisitor interface {
 	// Session reports whether the visitor wants the session's content. departed is set for the copy that a cell keeps
 	// of a session that is leaving for another cell.
 	Session(s *Session, departed bool) bool
 	Key(key string, value []byte)
 	Timer(t *wire.Timer)
+	Listing(l *wire.Listing)
 	Item(collection, key string, value []byte)
 	// Imported receives the id of each session that has arrived from another cell in an unfinished handoff. The other
 	// cell's copy of that session is out of date, also if the session has ended since.
@@ -56,6 +57,9 @@ func (r *Reader) ScanSession(id string, v SessionVisitor) SnapshotTime {
 		}
 		for t := range timers.In(&s.Rows).All(r) {
 			v.Timer(t)
+		}
+		if l := listingOf(r, s); l != nil {
+			v.Listing(l)
 		}
 		for i := range s.collections {
 			for e := range items.In(&s.collections[i].items).All(r) {
@@ -136,6 +140,7 @@ func (c *sessionScan) visitContent(space uint64, row table.Row) error {
 		return errors.Join(
 			visitIfIn(entries, row, func(e *entry) { c.visitor.Key(e.key, e.value) }),
 			visitIfIn(timers, row, c.visitor.Timer),
+			visitIfIn(listings, row, c.visitor.Listing),
 		)
 	}
 	i := slices.IndexFunc(s.collections, func(l collection) bool { return l.items.Number() == space })

@@ -11,12 +11,15 @@ import (
 // are applied, but it offers only sessions. While it is open, the old versions of all changed rows stay in memory, so
 // do not hold it for long.
 type View struct {
-	tables *table.Reader
-	index  uint64
+	tables     *table.Reader
+	index      uint64
+	departures uint64 // the number of the current handoff to another cell; see handoffKey
 }
 
 // View returns the present state in constant time. The caller must close it.
-func (r *Reader) View() View { return View{r.tables.View(), r.Index()} }
+func (r *Reader) View() View {
+	return View{tables: r.tables.View(), index: r.Index(), departures: r.cell.GetDepartures()}
+}
 
 // Close frees the view. Call it once; the view and its sessions must not be read afterwards.
 func (v View) Close() { v.tables.Close() }

@@ -47,6 +47,7 @@ var features = []feature{
 		"@authorize @authorize_open",
 	},
 	{"put a user out", "Tx.Expel", "tx.expel", "tx.expel"},
+	{"give the session a [listing](../guides/listings.md)", "Tx.SetListing", "tx.setListing", "tx.set_listing"},
 	{"send a message to another session", "Tx.Send Tx.Sender", "tx.send tx.sender", "tx.send tx.sender"},
 	{"open the receiver of a message", "Tx.Opening", "send.open", "send.open"},
 	{"take back a message that had no effect", "Mux.OnUndeliverable", "onFailure", "@on_failure"},

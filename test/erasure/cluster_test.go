@@ -103,7 +103,7 @@ func (c *cluster) dial(user string) *baton.Client {
 // newID returns the next id of a session. The ids are the same in each run, and so are their cells.
 func (c *cluster) newID() string {
 	c.opened++
-	return fmt.Sprint("session-", c.opened)
+	return fmt.Sprint("session:", c.opened)
 }
 
 func (c *cluster) open() *baton.Session { return c.openWith(c.client, baton.OpenOptions{}) }

@@ -76,6 +76,10 @@ func newMux() *server.Mux {
 	})
 	handle("clear", func(tx *server.Tx, _ input) error { return errors.Join(list.Clear(tx), items.Clear(tx)) })
 
+	handle("set-listing", func(tx *server.Tx, in input) error {
+		return tx.SetListing(server.Listing{Tags: strings.Fields(in.Name), Summary: in.Value})
+	})
+
 	handle("publish", func(tx *server.Tx, in input) error { return news.Push(tx, in.Value) })
 	handle("whisper", func(tx *server.Tx, in input) error { return news.Push(tx.To(in.Name), in.Value) })
 	mux.OnJoin(func(*server.Tx, server.Member) error { return nil })

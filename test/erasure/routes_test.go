@@ -35,6 +35,7 @@ func (c *cluster) store() *batch {
 	b := &batch{cluster: c}
 	b.storeKeys()
 	b.storeItems()
+	b.storeListings()
 	b.storeReplies()
 	b.storePushes()
 	b.storeAlarms()
@@ -103,6 +104,18 @@ func (b *batch) storeKeys() {
 	path := b.newID() + "/keys/" + b.short("key over HTTP")
 	b.request(http.MethodPut, path+"?open", rand.Text(), `"`+b.long("value over HTTP")+`"`)
 	b.later(func() { b.request(http.MethodDelete, path, rand.Text(), "") })
+}
+
+func (b *batch) storeListings() {
+	list := func(s *baton.Session, fate string) {
+		b.call(s, "set-listing", input{Name: b.short("tag, " + fate), Value: b.short("summary, " + fate)})
+	}
+	replaced, removed := b.open(), b.open()
+	list(replaced, "replaced")
+	b.callLater(replaced, "set-listing", input{Name: "other"})
+	list(removed, "removed")
+	b.callLater(removed, "set-listing", input{})
+	list(b.openToClose(), "of a closed session")
 }
 
 func (b *batch) storeItems() {
@@ -254,6 +267,11 @@ func (b *batch) storeInManySessions() {
 		b.put(s, b.short("key of a session that may move"), b.long("value of a session that may move"))
 		b.call(s, "append", input{Value: b.short("item of a session that may move")})
 		b.call(s, "publish", input{Value: b.short("push of a session that may move")})
+		b.call(
+			s,
+			"set-listing",
+			input{Name: b.short("tag of a session that may move"), Value: b.short("summary of a session that may move")},
+		)
 		b.request(http.MethodPost, s.ID()+"/calls/reply", rand.Text(), `{"value":"`+b.short("keyed reply of a session that may move")+`"}`)
 		b.spread = append(b.spread, s)
 	}

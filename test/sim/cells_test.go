@@ -109,6 +109,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		ledgers, secrets := s.load()
 		accounts, accountIDs := s.openBank(s.c, 12, 2*time.Second)
 		s.loadWhispers()
+		s.loadListings()
 		talks := s.loadTalks(4)
 		added := slices.Concat(s.planCell("b"), s.planCell("c"))
 		probes.start(s)

@@ -90,6 +90,7 @@ func (w *world) application() *server.Mux {
 	m.HandleRead("count with items", w.readCount)
 	m.Handle("tally", handleTally)
 	m.Handle("whisper", handleWhisper)
+	m.Handle("relist", handleRelist)
 	handleDoor(m)
 	bank.Register(m, w.ring)
 	talk.Register(m)

@@ -62,6 +62,7 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 		slices.Sorted(maps.Keys(ledgers)),
 		accountIDs,
 		w.loadTallies(a),
+		w.loadListings(),
 		[]string{w.loadDoor(), w.loadWhispers(), w.loadRestores(a)},
 	)
 	talks := w.loadTalks(talksCount)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/node/admission"
+	"github.com/baton-cluster/baton/internal/node/listing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
@@ -63,8 +64,8 @@ type Config struct {
 	Authorize func(context.Context, Client) (worker.Admission, error)
 	Signer    Signer
 	Logins    *login.Service
-	// List is server.Node.ListSessions, CreateOpenToken keyring.Keyring.CreateOpenTokenFor, and Revoke server.Access.Disconnect.
-	List            func(context.Context, ListOptions) (ids []string, more bool, err error)
+	// List is listing.Cells.List, CreateOpenToken keyring.Keyring.CreateOpenTokenFor, and Revoke server.Access.Disconnect.
+	List            func(ctx context.Context, o listing.Options, user *wire.Grant) (listing.Page, error)
 	CreateOpenToken func(ctx context.Context, issuer string, req admin.OpenTokenRequest) (admin.OpenToken, error)
 	Revoke          func(context.Context, admin.DisconnectRequest) (admin.Disconnected, error)
 	// AwaitedToken is that of server.Web.

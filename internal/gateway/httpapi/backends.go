@@ -3,66 +3,13 @@ package httpapi
 import (
 	"cmp"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
-
-// ListOptions has the fields of server.ListOptions.
-type ListOptions struct {
-	Identity, Prefix, After string
-	Limit                   int
-}
-
-// serveList lists the sessions under a back end's prefix, or those that were opened with a user's identity.
-func (x *exchange) serveList() (err error) {
-	o := ListOptions{Identity: x.params.Get("identity"), Prefix: x.params.Get("prefix"), After: x.params.Get("after")}
-	if x.params.Has("limit") {
-		if o.Limit, err = strconv.Atoi(x.params.Get("limit")); err != nil || o.Limit < 1 {
-			return wire.Errorf(wire.Code_BAD_REQUEST, "the parameter limit is a positive whole number")
-		}
-	}
-	switch token, user := x.who.token, x.who.grant.GetIdentity(); {
-	case token == nil && cmp.Or(o.Identity, user) != user:
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "only a back end lists the sessions of another identity")
-	case token == nil:
-		o.Identity = user
-	case o.Identity == "" && x.params.Has("identity") && x.api.featureLevel() >= 3: // the SDKs of 0.3 always send it
-		return wire.Errorf(
-			wire.Code_BAD_REQUEST,
-			"the parameter identity is empty: name a user, or leave it out to list the sessions of all",
-		)
-	case strings.HasPrefix(token.GetPrefix(), o.Prefix):
-		o.Prefix = token.GetPrefix()
-	case !token.Covers(o.Prefix):
-		return errNotCovered(token)
-	}
-	if err := x.caller.Await(x.ctx, admission.WorkAttach); err != nil {
-		return err
-	}
-	ids, more, err := x.api.cfg.List(x.ctx, o)
-	if err != nil {
-		return err
-	}
-	page := struct {
-		Sessions []openedBody `json:"sessions"`
-		Next     string       `json:"next,omitempty"`
-	}{Sessions: make([]openedBody, len(ids))}
-	for i, id := range ids {
-		page.Sessions[i].ID = id
-		if more {
-			page.Next = id
-		}
-	}
-	x.caller.Charge(len(ids) * wire.SessionIDBytesMax)
-	x.writeJSON(http.StatusOK, page)
-	return nil
-}
 
 // featureLevel returns the cluster's level, as this node knows it.
 func (a *API) featureLevel() (level uint32) {

@@ -2,6 +2,7 @@ package httpapi_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -34,6 +35,11 @@ func handleLogins(mux *server.Mux) {
 		AuthorizeOpen: func(_ context.Context, l server.Login) (time.Duration, error) {
 			return map[string]time.Duration{"ada": time.Hour}[l.User], nil
 		},
+	})
+	mux.Handle("relist", func(tx *server.Tx, input []byte) ([]byte, error) {
+		var l server.Listing
+		err := json.Unmarshal(input, &l)
+		return nil, errors.Join(err, tx.SetListing(l))
 	})
 	mux.Handle("ban", func(tx *server.Tx, _ []byte) ([]byte, error) {
 		return nil, errors.Join(tx.Put("banned eve", nil), tx.Expel("eve"), tx.Push([]byte("confidential")))
@@ -100,6 +106,43 @@ func testLists(t *testing.T, b client) {
 	notes.expect("400 bad_request", "GET /v1/sessions?identity=", "")
 	notes.expect("400 bad_request", "GET /v1/sessions?limit=1"+strings.Repeat("&after=", 16), "")
 	notes.expect("400 bad_request", "PUT note:5", `{"identity":""}`)
+}
+
+func testListings(t *testing.T, b client) {
+	b.expect("201", "PUT chat:own", `{"identity":"eve"}`)
+	ticket := b.expect("201", "PUT chat:shared", `{"identity":"ada"}`).field("ticket")
+	b.expect("200", "POST chat:own/calls/relist", `{"tags":["user:eve"]}`)
+	b.expect("200", "POST chat:shared/calls/relist", `{"tags":["user:eve","user:trudy","open"],"order":2,"summary":{"title":"Tea"}}`)
+	const (
+		list   = "GET /v1/sessions?prefix=chat:&tag="
+		own    = `{"id":"chat:own","order":0}`
+		shared = `{"id":"chat:shared","order":2,"summary":{"title":"Tea"}}`
+	)
+	eve := b.user("eve").at(1)
+	eve.expect(`200 {"sessions":[`+shared+`],"next":"2:chat:shared"}`, list+"user:eve&limit=1", "")
+	eve.expect(`200 {"sessions":[`+own+`]}`, list+"user:eve&after=2:chat:shared", "")
+	eve.expect(`200 {"sessions":[`+own+`]}`, list+"user:eve&opened_by=user", "")
+	eve.expect(`200 {"sessions":[`+shared+`]}`, list+"user:eve&opened_by=others", "")
+	b.expect(`200 {"sessions":[`+shared+`]}`, list+"open", "")
+
+	eve.expect("403 permission_denied", list+"user:trudy", "")
+	eve.expect("403 permission_denied", list+"open", "")
+	b.expect("400 bad_request", list, "")
+	b.user("").expect("401 not_authorised", list+"user:", "")
+	eve.as(ticket).expect("401 token_wrong_session", list+"user:eve", "")
+	openToken := b.expect("200", "POST chat:new/open-tokens", `{"identity":"eve"}`).field("token")
+	b.user(openToken).expect("401 token_wrong_session", list+"user:eve", "")
+	narrow := b.as(b.c.createToken(t, admin.APITokenRequest{Name: "narrow", Prefix: "chat:o"}))
+	narrow.expect(`200 {"sessions":[`+own+`]}`, list+"user:eve", "")
+
+	b.expect("200", "POST chat:shared/calls/ban", "")
+	eve.expect(`200 {"sessions":[`+own+`]}`, list+"user:eve", "")
+	trudy := b.user("trudy").at(2)
+	trudy.expect(`200 {"sessions":[`+shared+`]}`, list+"user:trudy", "")
+	b.expect("200", "POST chat:shared/revocations", `{"identity":"trudy"}`)
+	trudy.expect(`200 {"sessions":[]}`, list+"user:trudy", "")
+	b.expect("200", "POST /v1/revocations", `{"identity":"trudy"}`)
+	trudy.expect("401 revoked", list+"user:trudy", "")
 }
 
 func testOpenTokens(t *testing.T, b client) {

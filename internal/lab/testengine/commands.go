@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/node/listing"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/app"
@@ -97,6 +98,8 @@ func (c *cluster) actionOf(cmd *command) action {
 			return nil, c.openSession(ctx, cmd)
 		case "plant":
 			return nil, c.plantState(ctx, cmd)
+		case "list":
+			return c.listByTag(ctx, cmd)
 		case "migrate":
 			return caller.Call(ctx, cmd.Session, app.MigrateMethod, nil)
 		case "call":
@@ -177,6 +180,26 @@ func (c *cluster) plantState(ctx context.Context, cmd *command) error {
 	payload := appendJSON(nil, plantedState{State: cmd.State, Version: cmd.StateVersion})
 	_, err := c.node.Backend.Call(ctx, cmd.Session, plantMethod, payload)
 	return err
+}
+
+// listByTag returns the JSON of all sessions in the list of a tag.
+func (c *cluster) listByTag(ctx context.Context, cmd *command) ([]byte, error) {
+	if err := wire.CheckTag(cmd.Tag); err != nil {
+		return nil, err
+	}
+	sessions := []listing.Session{}
+	options := listing.Options{Prefix: cmd.Prefix, Tag: cmd.Tag, OpenedBy: cmd.OpenedBy}
+	for {
+		page, err := listing.OneCell(c.Log.View).List(ctx, options, nil)
+		if err != nil {
+			return nil, err
+		}
+		sessions = append(sessions, page.Sessions...)
+		if page.Next == "" {
+			return appendJSON(nil, sessions), nil
+		}
+		options.After = page.Next
+	}
 }
 
 // retryFailures retries a session's kept failures as "baton session retry" does, and returns the first error.

@@ -62,6 +62,10 @@ type command struct {
 	Claims     json.RawMessage `json:"claims"`
 	Open       bool            `json:"open"`
 
+	Prefix   string `json:"prefix"`
+	Tag      string `json:"tag"`
+	OpenedBy string `json:"opened_by"`
+
 	Stream uint64 `json:"stream"`
 	Format string `json:"format"` // of Input: "text", "bytes" for base64, or empty
 

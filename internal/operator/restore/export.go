@@ -50,6 +50,7 @@ func (x *Extract) export(doc *document, s *Session) error {
 		for _, t := range page.GetTimers() {
 			doc.add(datum{Kind: "timer", Key: t.GetId().Label()}, t.GetPayload())
 		}
+		doc.addListing(page.GetListing().JSON())
 		for _, item := range page.GetCollection().GetItems() {
 			d := datum{Kind: admin.KindMap, Collection: page.Collection.GetName(), Key: item.GetKey()}
 			if page.Collection.GetList() {
@@ -82,6 +83,7 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 	for _, t := range first.Timers {
 		doc.add(datum{Kind: "timer", Key: t.Key}, t.Value)
 	}
+	doc.addListing(first.Listing)
 	for _, l := range info.Contents.Collections {
 		for req, more := (admin.ItemsRequest{ID: id, Collection: l.Name}), true; more; {
 			page, err := a.ReadItems(ctx, req)
@@ -135,6 +137,13 @@ func (d *document) add(v datum, value []byte) {
 	field, encoded := encodeValue(value)
 	_, d.err = fmt.Fprintf(d.w, `%s%s%s,"%s":%s}`, d.separator, d.lineBreak, names, field, encoded)
 	d.separator = ","
+}
+
+// addListing adds the JSON of a session's listing, unless that is empty.
+func (d *document) addListing(text []byte) {
+	if len(text) > 0 {
+		d.add(datum{Kind: "listing"}, text)
+	}
 }
 
 func (d *document) end(consistent bool) error {

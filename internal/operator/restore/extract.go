@@ -261,6 +261,11 @@ func (c *collector) Timer(t *wire.Timer) {
 	}
 }
 
+func (c *collector) Listing(l *wire.Listing) {
+	c.reserve(state.ListingBytes(l))
+	c.page.Listing = l
+}
+
 func (c *collector) Item(collection, key string, value []byte) {
 	c.skipTo(collection)
 	if len(c.collections) == 0 {

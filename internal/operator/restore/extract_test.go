@@ -65,6 +65,7 @@ func TestPagesOfABackup(t *testing.T) {
 	want := []*wire.RestorePage{
 		{
 			Keys: []*wire.Change{{Key: "k"}}, Timers: []*wire.TimerChange{{Id: &wire.TimerID{Name: "t"}, DueUs: 3 * hourUS}},
+			Listing:    &wire.Listing{Tags: []string{"user:ada"}, Order: 7, Summary: []byte(`"title"`)},
 			Collection: &wire.CollectionChange{Name: "a", List: true, Last: 5},
 		},
 		{Collection: item(9)}, {Collection: item(10)},
@@ -85,6 +86,14 @@ func TestPagesOfABackup(t *testing.T) {
 		want = want[1:]
 		return nil
 	}))
+	var export bytes.Buffer
+	rig.Must(t, x.Export(&export, s))
+	if line := `{"kind":"listing","key":"","json":{"tags":["user:ada"],"order":7,"summary":"title"}}`; !bytes.Contains(
+		export.Bytes(),
+		[]byte(line),
+	) {
+		t.Errorf("the export lacks %s", line)
+	}
 	if left := s.saved.until(3*hourUS, began.Add(time.Hour)); len(want) > 0 || left != 2*hourUS {
 		t.Errorf("%d pages are missing; an hour later the alarm is due in %d µs", len(want), left)
 	}

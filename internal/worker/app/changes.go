@@ -41,7 +41,7 @@ func (c changes) apply(m *message) error {
 		ifAny(m.Messages, c.applyMessages),
 		ifAny(m.Streams, c.applyStreamOps),
 		ifAny(m.Signals, c.applySignals),
-		ifAny(m.Expel, c.applyExpulsions),
+		c.applyListingAndExpulsions(m.Listing, m.Expel),
 	)
 	if m.Advance {
 		c.tx.AdvanceLabel()

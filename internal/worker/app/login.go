@@ -74,16 +74,3 @@ func (r *request) isOfLogin() bool { return r.Kind == kindAuthorize || r.Kind ==
 
 // onlyReads reports whether the request is a query or an authorization, whose handler cannot change the session.
 func (r *request) onlyReads() bool { return r.Kind == kindQuery || r.isOfLogin() }
-
-func (c changes) applyExpulsions(list []byte) error {
-	var users []string
-	if err := decodeBounded(list, wire.ExpelMax, &users); err != nil {
-		return err
-	}
-	for _, user := range users {
-		if err := c.tx.Expel(user); err != nil {
-			return err
-		}
-	}
-	return nil
-}

@@ -192,6 +192,7 @@ type message struct {
 	Tasks    json.RawMessage `json:"tasks"`
 	Messages json.RawMessage `json:"messages"`
 	Expel    json.RawMessage `json:"expel"`
+	Listing  json.RawMessage `json:"listing"`
 	Close    bool            `json:"close"`
 
 	Streams json.RawMessage `json:"streams"`

@@ -43,6 +43,7 @@ func EffectBytes(w *wire.Write) int {
 	for _, user := range w.Expel {
 		n += len(user) + wire.EntryOverheadBytes
 	}
+	n += state.ListingBytes(w.Listing)
 	for _, t := range w.Timers {
 		n += proto.Size(t)
 	}
@@ -74,7 +75,11 @@ func (tx *Tx) Keep() (*wire.Write, error) {
 		Sends:       tx.sends,
 		Close:       tx.closes,
 		Expel:       tx.expelled,
+		Listing:     tx.listing,
 		Collections: withoutPushedValues(o.drafts.ownChanges()),
+	}
+	if w.Listing != nil && len(w.Listing.Tags) == 0 {
+		w.Listing = &wire.Listing{} // a removal keeps its summary out of the log
 	}
 	for key, b := range o.own {
 		w.Changes = append(w.Changes, &wire.Change{Key: key, Value: b.value, Delete: b.delete})

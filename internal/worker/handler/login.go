@@ -34,9 +34,9 @@ var ErrNoAuthorizer error = wire.Errorf(
 )
 
 // Expel withdraws the permission that the authorization hook has given a logged-in user in this session. It takes
-// effect when this handler's Write commits; the user's streams then close, and the user must be authorized again. Expel
-// fails with BAD_REQUEST for an
-// invalid identity, and with TOO_MANY if the handler expels more than wire.ExpelMax users.
+// effect when this handler's Write commits; the user's streams then close, and the user must be authorized again. The
+// session's listing loses the user's tag. Expel fails with BAD_REQUEST for an invalid identity, and with TOO_MANY if the
+// handler expels more than wire.ExpelMax users.
 func (tx *Tx) Expel(user string) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -55,6 +55,7 @@ func (tx *Tx) Expel(user string) error {
 	default:
 		tx.expelled = append(tx.expelled, user)
 	}
+	tx.listing = tx.listing.WithoutUsers([]string{user})
 	return nil
 }
 

@@ -33,6 +33,7 @@ type Tx struct {
 	sent       int      // the total size of the payloads in sends, in bytes
 	recipients []string // the recipient of each push, "" for all clients; nil if every push is for all
 	expelled   []string
+	listing    *wire.Listing // nil if the handler leaves the listing as it is
 	closes     bool
 	signals    []room.Addressed
 	advances   bool   // the state gets a new label even if no key changes; see AdvanceLabel
