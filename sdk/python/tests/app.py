@@ -26,6 +26,11 @@ async def announce(tx, value):
     tx.push("announced", value)
 
 
+@counter.call
+async def publish(tx: baton.Tx[Counter], order: int) -> None:
+    tx.set_listing(tags=[f"user:{tx.identity}"], order=order, summary={"order": order})
+
+
 @counter.call(name="addSlowly")
 async def add_slowly(tx, ms: int):
     await asyncio.sleep(ms / 1000)

@@ -24,6 +24,16 @@ def test_a_login_opens_and_lists_its_session(connect, session_id, user):
         connect(credentials="stranger").session(session_id).query("count")
 
 
+def test_a_login_lists_its_tag(connect, session_id, user):
+    client, tag = connect(credentials=user), f"user:{user}"
+    client.session(session_id).call("publish", 7, open=True)
+    listed = baton.ListedSession(session_id, 7, {"order": 7})
+    assert list(client.list("counter", tag=tag, opened_by="user")) == [listed]
+    assert list(connect().list("counter", tag=tag, after=listed)) == []
+    with pytest.raises(baton.AccessError):
+        list(connect(credentials="stranger").list("counter", tag=tag))
+
+
 def test_a_login_does_not_open_its_ended_session_again(connect, session_id, user):
     session = connect(credentials=user).session(session_id)
     session.call("add", 5, open=True)
@@ -60,6 +70,7 @@ def test_a_missing_value_lifts_no_restriction(connect, session_id, missing):
     session = back_end.session(session_id)
     for request in [
         lambda: list(back_end.list("counter", identity=missing)),
+        lambda: list(back_end.list("counter", tag=missing)),
         lambda: session.open(identity=missing),
         lambda: session.open_token(identity=missing),
         lambda: session.open_token(identity="ada", permission=missing),

@@ -194,3 +194,27 @@ def test_program_that_is_missing_or_does_not_match(tmp_path, monkeypatch, script
     monkeypatch.setattr(Engine, "_shared", None)
     with pytest.raises(EngineError, match=f"{expected}.*set BATON_BIN"):
         asyncio.run(TestSession(room).call(begin))
+
+
+async def test_a_listing_follows_expel_in_the_order_of_the_calls():
+    doc = baton.SessionType("doc")
+
+    @doc.call
+    async def share(tx, title: str):
+        tx.expel("bob")
+        tx.set_listing(tags=(f"user:{user}" for user in ["ada", "bob", "eve"]), order=7, summary={"title": title})
+        tx.expel("eve")
+
+    @doc.call
+    async def hide(tx):
+        tx.set_listing(tags=[])
+
+    cluster = TestCluster(doc)
+    session = cluster.open(doc, "doc:1", identity="ada")
+    await session.call(share, "Tea")
+    listed = [baton.ListedSession("doc:1", 7, {"title": "Tea"})]
+    assert await cluster.list("doc", tag="user:ada", opened_by="user") == listed
+    assert await cluster.list("doc", tag="user:bob", opened_by="others") == listed
+    assert await cluster.list("doc", tag="user:eve") == []
+    await session.call(hide)
+    assert await cluster.list("doc", tag="user:ada") == []

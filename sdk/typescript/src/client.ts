@@ -5,7 +5,7 @@ import { Session } from './client/session.js'
 import type { AnyType } from './client/types.js'
 import { readTicket } from './client/values.js'
 
-export { BaseClient, type ClientOptions } from './client/base.js'
+export { BaseClient, type ClientOptions, type ListedSession, type TagOptions } from './client/base.js'
 export type { State } from './client/attachment.js'
 export { BatonError } from './client/errors.js'
 export type { Credentials } from './client/login.js'

@@ -190,10 +190,26 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   /**
    * Puts a user out who has come by a login. With the commit, the user's attachments end, and get no push of this handler.
    * The user's next request asks `authorize` again, so also change the state from which that decides. Tickets stay valid.
+   * The session's listing loses the user's tag.
    */
   expel(user: string | Member): void
+  /**
+   * Replaces the session's listing, or removes it if it has no tags. Lists do not ask `authorize`, so remove a user's tag when
+   * you withdraw the user's access. `expel` does that, unless the handler sets the tag again afterwards.
+   */
+  setListing(listing: Listing): void
   /** Deletes the session. */
   close(): void
+}
+
+/** How a session appears in `client.list`. Beyond its limits, the request fails with `too_many` or `value_too_large`. */
+export interface Listing {
+  /** Up to 32 tags of 1 to 261 bytes. The user ada may list the tag `user:ada`. Only back ends may list other tags. */
+  tags: readonly string[]
+  /** A safe integer, such as `Date.now()`. A list begins with the highest. The default is 0. */
+  order?: number
+  /** Up to 1 KiB of JSON. Whoever may list one of the tags can read it. */
+  summary?: unknown
 }
 
 /** One attempt of a task. It runs beside the session, which may change between any two of its reads. */

@@ -392,7 +392,7 @@ const reservedNames = new Set(
   (
     'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
     'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint output call ' +
-    'stream streams'
+    'stream streams setListing'
   ).split(' '),
 )
 

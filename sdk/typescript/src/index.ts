@@ -16,6 +16,7 @@ export type {
   Caller,
   FailedWork,
   Fence,
+  Listing,
   Live,
   Member,
   NewSession,

@@ -258,6 +258,7 @@ export function encodeResult(id: number, { reply, changes, effects }: Success): 
   if (effects.later) text += ',"later":true'
   if (effects.advance) text += ',"advance":true'
   if (effects.expel) text += `,"expel":[${effects.expel}]`
+  if (effects.listing) text += `,"listing":${effects.listing}`
   if (effects.close) text += ',"close":true'
   return text + '}'
 }

@@ -6,6 +6,7 @@ import type {
   Caller,
   Fence,
   Keyed,
+  Listing,
   Member,
   Pusher,
   Recipient,
@@ -38,6 +39,7 @@ export interface Effects {
   signals?: string[]
   streams?: string[]
   expel?: string[]
+  listing?: string
   close?: true
   advance?: true
   /** The node is to drop the result, and to run the hook again. */
@@ -238,6 +240,16 @@ export class Transaction implements TxMembers<object> {
     if (!identity)
       throw new InvalidValueError('only a user can be expelled: pass an identity, or a member that has one')
     this.#add('expel', JSON.stringify(identity))
+  }
+
+  setListing({ tags, order = 0, summary }: Listing): void {
+    this.#checkWritable()
+    if (!Array.isArray(tags) || !tags.every(tag => typeof tag === 'string' && !/\p{Surrogate}/u.test(tag)))
+      throw new InvalidValueError("a listing's tags are an array of strings, such as ['user:ada']")
+    if (!Number.isSafeInteger(order))
+      throw new InvalidValueError(`a listing's order is a whole number, such as Date.now(), not ${order}`)
+    const fields = { tags, order, expelled: this.#effects.expel?.length }
+    this.#effects.listing = withMember(fields, 'summary', encodeForClients(summary, 'the summary'))
   }
 
   close(): void {

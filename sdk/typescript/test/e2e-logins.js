@@ -31,6 +31,7 @@ const doc = defineSession({
     share(tx, user) {
       tx.state.readers.push(user)
     },
+    setListing: (tx, listing) => tx.setListing(listing),
     promote(tx, user) {
       tx.state.editors.push(user)
       tx.expel(user)
@@ -105,6 +106,16 @@ export async function checkLogins(t, cluster, baton) {
     assert.deepEqual(await listIds(as('ada'), 'doc'), ['doc:ada-1'])
     assert.deepEqual(await listIds(backEnd, 'doc'), ['doc:ada-1', 'doc:bob-1'])
     assert.deepEqual(await listIds(backEnd, 'doc', { identity: 'bob' }), ['doc:bob-1'])
+
+    const tag = 'user:bob'
+    await ada.call('setListing', { tags: [tag], order: 1, summary: { title: 'plan' } })
+    await backEnd.session('doc:bob-1').call('setListing', { tags: [tag], order: 2 })
+    const { value: latest } = await as('bob').list('doc', { tag }).next()
+    const { value: next } = await as('bob').list('doc', { tag, after: latest }).next()
+    assert.deepEqual([latest.id, next], ['doc:bob-1', { id: 'doc:ada-1', order: 1, summary: { title: 'plan' } }])
+    assert.deepEqual(await listIds(backEnd, 'doc', { tag, openedBy: 'others' }), ['doc:ada-1'])
+    await assert.rejects(listIds(as('ada'), 'doc', { tag }), { code: 'permission_denied' })
+    await assert.rejects(listIds(backEnd, 'doc', { tag: undefined }), TypeError)
   })
 
   await t.test('a viewer who is promoted can show a presence at once', async t => {

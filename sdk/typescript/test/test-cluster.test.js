@@ -270,3 +270,41 @@ test('authorize admits a login, and expel ends it', async () => {
   assert.deepEqual([bob.attached, bob.pushes, values(ada.pushes)], [false, [], ['bob']])
   await assert.rejects(doc.login('bob'), { code: 'permission_denied' })
 })
+
+test('a listing commits with its handler, and follows expel in the order of the calls', async () => {
+  const tags = ['user:ada', 'user:bob', 'user:eve']
+  const cluster = testCluster({
+    doc: defineSession({
+      calls: {
+        set: (tx, listing) => tx.setListing(listing),
+        fail(tx) {
+          tx.setListing({ tags: [] })
+          throw new AppError('no', 'it fails')
+        },
+        reshare(tx) {
+          tx.expel('bob')
+          tx.setListing({ tags, order: 3 })
+          tx.expel('eve')
+        },
+      },
+    }),
+  })
+  const ids = async (tag, openedBy) => (await cluster.list('doc', { tag, openedBy })).map(({ id }) => id)
+  const first = cluster.open('doc:1', { identity: 'ada' }),
+    second = cluster.open('doc:2', { identity: 'bob' })
+  await first.call('set', { tags, order: 1, summary: { title: 'Tea' } })
+  await second.call('set', { tags, order: 2 })
+  await assert.rejects(first.call('fail'), { appCode: 'no' })
+  await assert.rejects(first.call('set', { tags, order: 0.5 }), /whole number/)
+  await assert.rejects(first.call('set', { tags, summary: 'x'.repeat(1024) }), { code: 'value_too_large' })
+  assert.deepEqual(await cluster.list('doc', { tag: 'user:ada' }), [
+    { id: 'doc:2', order: 2 },
+    { id: 'doc:1', order: 1, summary: { title: 'Tea' } },
+  ])
+  assert.deepEqual([await ids('user:ada', 'user'), await ids('user:ada', 'others')], [['doc:1'], ['doc:2']])
+  await first.call('reshare')
+  await second.call('set', { tags: [] })
+  assert.deepEqual([await ids('user:bob'), await ids('user:eve')], [['doc:1'], []])
+  await first.expire()
+  assert.deepEqual(await ids('user:ada'), [])
+})

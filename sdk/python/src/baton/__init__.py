@@ -20,7 +20,7 @@ from ._errors import (
     UnknownSessionError,
 )
 from ._handlers import Error, Failure, Outcome
-from ._operations import MISSING, ListenToken, Revoked, Snapshot
+from ._operations import MISSING, ListedSession, ListenToken, Revoked, Snapshot
 from ._protocol import AppError, Caller, Member, PermanentError
 from ._pushes import Gap, Push
 from ._session_type import NoState, Permission, SessionType, StreamType
@@ -47,6 +47,7 @@ __all__ = [
     "InvalidRequestError",
     "KeyReusedError",
     "List",
+    "ListedSession",
     "ListenToken",
     "Login",
     "MISSING",

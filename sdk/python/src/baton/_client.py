@@ -7,7 +7,7 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
 from contextlib import aclosing, closing, contextmanager
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
 import httpx
 
@@ -15,7 +15,7 @@ from ._access import NOT_GIVEN, Access, Credentials, TokenAccess, UserAccess
 from ._cluster import Cluster, Operation, Outcome
 from ._connections import AsyncConnections, Connections
 from ._errors import BatonError, error_from_response
-from ._operations import Revoked, SessionOperations, list_page, revoke
+from ._operations import ListedSession, OpenedBy, Revoked, SessionOperations, list_page, revoke
 from ._pushes import Gap, Position, Push, PushReader, is_event_stream
 
 P = ParamSpec("P")
@@ -257,18 +257,41 @@ class _Blocking(_ClientBase[Connections]):
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return Session(self._connections, self._cluster, id)
 
+    @overload
     def list(
         self, type: str = "", *, identity: str = NOT_GIVEN, after: str = "", timeout: float | None = None
-    ) -> Generator[str, None, None]:
+    ) -> Generator[str, None, None]: ...
+    @overload
+    def list(
+        self,
+        type: str,
+        *,
+        tag: str,
+        opened_by: OpenedBy | None = None,
+        after: ListedSession | None = None,
+        timeout: float | None = None,
+    ) -> Generator[ListedSession, None, None]: ...
+    def list(
+        self,
+        type: str = "",
+        *,
+        identity: str = NOT_GIVEN,
+        tag: str = NOT_GIVEN,
+        opened_by: OpenedBy | None = None,
+        after: str | ListedSession | None = None,
+        timeout: float | None = None,
+    ) -> Generator[Any, None, None]:
         """Yields, in order, the ids that were opened with the user's identity or, for a back end, those that its token covers.
 
         `type` is a session type, or a prefix of ids that has a colon. Only a back end may name an `identity`, and it must not be empty.
+
+        With a `tag` it yields the sessions of one type whose listing has that tag, the highest order first. The user ada may
+        list only "user:ada". `opened_by` narrows that to the sessions that ada has opened, or that others have.
         """
         while True:
-            ids, after = _run(
-                self._connections, self._cluster.access, list_page(self._cluster, type, identity, after, timeout)
-            )
-            yield from ids
+            request = list_page(self._cluster, type, identity, tag, opened_by, after or "", timeout)
+            sessions, after = _run(self._connections, self._cluster.access, request)
+            yield from sessions
             if not after:
                 return
 
@@ -290,16 +313,36 @@ class _Async(_ClientBase[AsyncConnections]):
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return AsyncSession(self._connections, self._cluster, id)
 
-    async def list(
+    @overload
+    def list(
         self, type: str = "", *, identity: str = NOT_GIVEN, after: str = "", timeout: float | None = None
-    ) -> AsyncGenerator[str, None]:
+    ) -> AsyncGenerator[str, None]: ...
+    @overload
+    def list(
+        self,
+        type: str,
+        *,
+        tag: str,
+        opened_by: OpenedBy | None = None,
+        after: ListedSession | None = None,
+        timeout: float | None = None,
+    ) -> AsyncGenerator[ListedSession, None]: ...
+    async def list(
+        self,
+        type: str = "",
+        *,
+        identity: str = NOT_GIVEN,
+        tag: str = NOT_GIVEN,
+        opened_by: OpenedBy | None = None,
+        after: str | ListedSession | None = None,
+        timeout: float | None = None,
+    ) -> AsyncGenerator[Any, None]:
         """Is Client.list for `async for`."""
         while True:
-            ids, after = await _run_async(
-                self._connections, self._cluster.access, list_page(self._cluster, type, identity, after, timeout)
-            )
-            for id in ids:
-                yield id
+            request = list_page(self._cluster, type, identity, tag, opened_by, after or "", timeout)
+            sessions, after = await _run_async(self._connections, self._cluster.access, request)
+            for session in sessions:
+                yield session
             if not after:
                 return
 

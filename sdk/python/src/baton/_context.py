@@ -3,7 +3,7 @@
 import asyncio
 import json
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeVar, overload
@@ -170,7 +170,17 @@ class Tx(View[S]):
     Values are encoded at once, so later changes to them have no effect.
     """
 
-    __slots__ = ("_draft", "_ledger", "_known_items", "_replaced", "_effects", "_edit_bytes", "_closes", "_streams")
+    __slots__ = (
+        "_draft",
+        "_ledger",
+        "_known_items",
+        "_replaced",
+        "_effects",
+        "_edit_bytes",
+        "_closes",
+        "_streams",
+        "_listing",
+    )
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
@@ -183,6 +193,7 @@ class Tx(View[S]):
         self._effects: dict[bytes, list[bytes]] = {}  # by the field of the result
         self._edit_bytes = 0
         self._closes = False
+        self._listing: bytes | None = None
         self._streams: Streams | None = None
 
     @property
@@ -331,11 +342,34 @@ class Tx(View[S]):
         return len(others) < len(tasks)
 
     def expel(self, user: Member | str) -> None:
-        """Puts a user out who has come by a login. The user's next request asks `authorize` again. Tickets stay valid."""
+        """Puts a user out who has come by a login. The user's next request asks `authorize` again. Tickets stay valid.
+
+        The session's listing loses the user's tag.
+        """
         identity = user.identity if isinstance(user, Member) else user
         if not isinstance(identity, str) or not identity:
             raise InvalidValueError("only a user can be expelled: pass an identity, or a member that has one")
         self._add(b"expel", encode_plain(identity))
+
+    def set_listing(self, *, tags: Iterable[str], order: int = 0, summary: object = None) -> None:
+        """Replaces how the session appears in `client.list`, or removes it from all lists if there are no tags.
+
+        It takes up to 32 tags of 1 to 261 bytes, and a summary of up to 1 KiB of JSON. The user ada may list the tag "user:ada".
+        A list begins with the highest order, whose magnitude is below 2**53. Lists do not ask `authorize`, so remove a user's
+        tag when you withdraw the user's access. `expel` does that, unless the handler sets the tag again afterwards.
+        """
+        self._exchange.check_open()
+        names = list(tags)
+        if isinstance(tags, str) or not all(isinstance(tag, str) for tag in names):
+            raise InvalidValueError('the tags of a listing are strings, such as ["user:ada"]')
+        if type(order) is not int or abs(order) >= 2**53:
+            raise InvalidValueError(
+                f"the order of a listing is an int below 2**53, such as a time in milliseconds, not {order!r}"
+            )
+        text = encode_plain({"tags": names, "order": order, "expelled": len(self._effects.get(b"expel", ()))})
+        self._listing = (
+            text if summary is None else b'%b,"summary":%b}' % (text[:-1], encode_public(summary, "summary"))
+        )
 
     def close(self) -> None:
         """Deletes the session."""
@@ -395,6 +429,8 @@ class Tx(View[S]):
         fields = _encode_changes(changes) if changes else b""
         for field, texts in self._effects.items():
             fields += b',"%b":[%b]' % (field, b",".join(texts))
+        if self._listing:
+            fields += b',"listing":' + self._listing
         return fields + b',"close":true' if self._closes else fields, state
 
 

@@ -65,19 +65,48 @@ def revoke(
     return Revoked(result["clients"], result["unreachable"])
 
 
+@dataclass(frozen=True)
+class ListedSession:
+    """A session in the list of a tag, with what its handler has given to `set_listing`."""
+
+    id: str
+    order: int
+    #: As dicts, lists and scalars.
+    summary: Any = None
+
+
+OpenedBy = Literal["user", "others"]
+
+
+def type_prefix(type: str) -> str:
+    """Returns the prefix of the ids of a session type. An argument that has a colon is a prefix already."""
+    return f"{type}:" if type and ":" not in type else type
+
+
 def list_page(
-    cluster: Cluster, type: str, identity: str, after: str, timeout: float | None
-) -> Operation[tuple[list[str], str]]:
-    """Returns a page of ids, and the `after` of the next page, which is empty at the end."""
+    cluster: Cluster,
+    type: str,
+    identity: str,
+    tag: str,
+    opened_by: OpenedBy | None,
+    after: str | ListedSession,
+    timeout: float | None,
+) -> Operation[tuple[list[Any], str]]:
+    """Returns a page of ids, or with a tag of ListedSessions, and the `after` of the next page, which is empty at the end."""
     parameters = {
-        "prefix": f"{type}:" if type and ":" not in type else type,
+        "prefix": type_prefix(type),
         "identity": restriction("identity", identity),
-        "after": after,
+        "tag": restriction("tag", tag),
+        "opened_by": opened_by,
+        "after": f"{after.order}:{after.id}" if isinstance(after, ListedSession) else after,
     }
     query = urlencode({name: value for name, value in parameters.items() if value})
     _, response = yield from cluster.send("GET", f"/v1/sessions?{query}", {}, b"", timeout)
     page = _decode(response)
-    return [session["id"] for session in page["sessions"]], page.get("next") or ""
+    sessions = [
+        ListedSession(s["id"], s["order"], s.get("summary")) if parameters["tag"] else s["id"] for s in page["sessions"]
+    ]
+    return sessions, page.get("next") or ""
 
 
 class SessionOperations:

@@ -13,6 +13,21 @@ export interface ClientOptions {
   attemptTimeoutMs?: number
 }
 
+/** Selects the sessions whose handlers have set a tag with `tx.setListing`. */
+export interface TagOptions {
+  /** The user ada may list only `user:ada`. A back end may list any tag. */
+  tag: string
+  /** With a user's tag: only the sessions that this user has opened, or only those that others have. */
+  openedBy?: 'user' | 'others'
+}
+
+/** A session in the list of a tag, with what its handler has given to `tx.setListing`. */
+export interface ListedSession<Summary = any> {
+  id: string
+  order: number
+  summary: Summary
+}
+
 /** What the client of a user and that of a back end have in common. */
 export abstract class BaseClient {
   protected shared: Shared
@@ -56,22 +71,38 @@ export abstract class BaseClient {
   }
 
   /**
+   * Yields the sessions of one type that have a tag, the highest order first. It requests 100 at a time, and wakes no session.
+   * `after` continues behind a session of an earlier list. A session whose order changes meanwhile may be missed or repeated.
+   */
+  list<Summary = any>(
+    type: string,
+    options: RequestOptions & TagOptions & { after?: Pick<ListedSession, 'id' | 'order'> },
+  ): AsyncGenerator<ListedSession<Summary>, void>
+  /**
    * Yields the sessions that were opened with the user's identity or, for a back end, those that its token covers, in the
    * order of their ids. `type` is a session type, or a prefix of ids that has a colon. Only back ends may name an `identity`.
    * It throws a TypeError if that option is present and empty.
    */
+  list(
+    type?: string,
+    options?: RequestOptions & { identity?: string; after?: string },
+  ): AsyncGenerator<{ id: string }, void>
   async *list(
     type = '',
-    options: RequestOptions & { identity?: string; after?: string } = {},
+    options: RequestOptions &
+      Partial<TagOptions> & { identity?: string; after?: string | Pick<ListedSession, 'id' | 'order'> } = {},
   ): AsyncGenerator<{ id: string }, void> {
-    refuseEmpty(options, 'identity')
-    let { identity, after = '' } = options
+    refuseEmpty(options, 'identity', 'tag')
+    const { identity, tag, openedBy, after: last = '' } = options
     const { shared } = this
+    let after = typeof last === 'string' ? last : `${last.order}:${last.id}`
     do {
       const query = new URLSearchParams({
         prefix: type.replace(/^[^:]+$/, '$&:'),
         after,
         ...(identity && { identity }),
+        ...(tag && { tag }),
+        ...(openedBy && { opened_by: openedBy }),
       })
       const page = await Session.request(shared, this.#token, `/v1/sessions?${query}`, options)
       for (const session of page.sessions) {

@@ -1,4 +1,4 @@
-import { BatonError } from '../client.js'
+import { BatonError, type ListedSession, type TagOptions } from '../client.js'
 import type { SessionType } from '../define.js'
 import { encode } from '../json.js'
 import type { Claims } from '../login.js'
@@ -76,6 +76,11 @@ export class TestCluster<All extends Types> extends TestApp {
     const record = this.#driver.records.sessions.get(id)
     if (!record) throw new BatonError('unknown_session', `the session ${id} does not exist`)
     return new TestSession(this.#driver, record)
+  }
+
+  /** Resolves to all sessions of a type that have a tag, as `list` of a back end yields them. */
+  list<Summary = any>(type: string, { tag, openedBy }: TagOptions): Promise<ListedSession<Summary>[]> {
+    return this.#driver.request({ op: 'list', prefix: type.replace(/^[^:]+$/, '$&:'), tag, opened_by: openedBy })
   }
 
   /** Attaches a new tab of a user who has no ticket. With `open`, `authorizeOpen` decides on a session that does not exist. */

@@ -1,6 +1,7 @@
 """What a test does with clusters, sessions, tabs and streams."""
 
 import base64
+import builtins
 import json
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, Literal, TypeVar, overload
@@ -9,6 +10,7 @@ from .._codec import dump_input
 from .._collections import Collection
 from .._errors import BatonError, SessionExistsError, UnknownSessionError
 from .._handlers import Async, Function, handler_of
+from .._operations import ListedSession, OpenedBy, type_prefix
 from .._protocol import Message
 from .._session_type import Permission, SessionType, StreamType
 from .._state import to_state
@@ -190,7 +192,7 @@ class TestCluster(_App):
         self._driver = Driver(types, drops_messages=False)
 
     @property
-    def ids(self) -> list[str]:
+    def ids(self) -> builtins.list[str]:
         """The ids of the sessions that exist, sorted."""
         return sorted(self._driver.records.sessions)
 
@@ -216,6 +218,11 @@ class TestCluster(_App):
         """Attaches a tab of a user who has no ticket. With `open`, `authorize_open` decides on a session that does not exist."""
         _check_id(self._driver, type, id)
         return await _attach(self._driver, type, id, "login", identity=user, claims=dict(claims or {}), open=open)
+
+    async def list(self, type: str, *, tag: str, opened_by: OpenedBy | None = None) -> builtins.list[ListedSession]:
+        """Returns all sessions of a type that have a tag, as `list` of a back end yields them."""
+        sessions = await self._driver.request("list", prefix=type_prefix(type), tag=tag, opened_by=opened_by)
+        return [ListedSession(**session) for session in sessions]
 
 
 class TestTab(_Requests):
