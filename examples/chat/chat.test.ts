@@ -4,11 +4,10 @@ import { test } from 'node:test'
 import { getToolName, isToolUIPart } from 'ai'
 import { exportChat } from 'baton-sdk/ai'
 import { testCluster } from 'baton-sdk/testing'
-import { chatList } from './chat-list.ts'
 import { chat } from './chat.ts'
 
 test('a restart waits for an approval, and its chat is in the list', async () => {
-  const cluster = testCluster({ chat, chats: chatList })
+  const cluster = testCluster({ chat })
   const session = cluster.open('chat:ada:1', { identity: 'ada' })
   await session.call('submit', { message: { id: '1', role: 'user', parts: [{ type: 'text', text: 'Restart it' }] } })
   await cluster.runTasks()
@@ -17,6 +16,6 @@ test('a restart waits for an approval, and its chat is in the list', async () =>
     answer!.parts.filter(isToolUIPart).map(part => [getToolName(part), part.state]),
     [['restart', 'approval-requested']],
   )
-  const [listed] = await cluster.session('chats:ada').query('all')
-  assert.equal(listed!.value.title, 'Restart it')
+  const [listed] = await cluster.list('chat', { tag: 'user:ada' })
+  assert.deepEqual([listed!.id, listed!.summary], ['chat:ada:1', { title: 'Restart it' }])
 })

@@ -2,7 +2,6 @@ import { createOpenAICompatible } from '@ai-sdk/openai-compatible'
 import { isStepCount, streamText, tool } from 'ai'
 import { defineChat, idempotencyKeyOf } from 'baton-sdk/ai'
 import { z } from 'zod'
-import { chatList } from './chat-list.ts'
 import { standIn } from './stand-in.ts'
 
 const { OPENAI_API_KEY: apiKey, OPENAI_BASE_URL: baseURL, OPENAI_MODEL: modelName = 'gpt-4o-mini' } = process.env
@@ -50,7 +49,8 @@ export const chat = defineChat(
     stopWhen: isStepCount(10),
     history: 20,
     onRequest(tx) {
-      tx.send(chatList, `chats:${tx.identity}`, { open: { ttlSeconds: 'never' } }).note(tx.state.title)
+      const { title } = tx.state // empty in a chat without messages
+      tx.setListing({ tags: title ? [`user:${tx.identity}`] : [], order: Date.now(), summary: { title } })
     },
   },
 )

@@ -1,5 +1,4 @@
 import { serve } from 'baton-sdk'
-import { chatList } from './chat-list.ts'
 import { chat } from './chat.ts'
 
-await serve({ chat, chats: chatList })
+await serve({ chat })

@@ -1,18 +1,15 @@
 import { useChat, type UseChatHelpers } from '@ai-sdk/react'
 import { getToolName, isToolUIPart, type UIMessage } from 'ai'
 import { useBatonChat } from 'baton-sdk/ai/react'
-import { connect } from 'baton-sdk/client'
-import { useQuery } from 'baton-sdk/react'
-import { memo, useRef } from 'react'
+import { connect, type ListedSession } from 'baton-sdk/client'
+import { memo, useEffect, useRef, useState } from 'react'
 import { createRoot } from 'react-dom/client'
-import type { chatList } from './chat-list.ts'
 
 const params = new URLSearchParams(location.search),
   user = params.get('user') ?? 'ada'
 const linkTo = (id: string) => `?${new URLSearchParams({ user, id })}`
 
 const client = connect({ credentials: user }) // in production, a function that returns a token
-const list = client.session<typeof chatList>(`chats:${user}`)
 
 type Actions = Pick<UseChatHelpers<UIMessage>, 'sendMessage' | 'addToolApprovalResponse'>
 
@@ -61,48 +58,66 @@ function Chat({ id }: { id: string }) {
   const isBusy = status === 'submitted' || status === 'streaming'
 
   return (
-    <main data-status={status}>
-      {chat.hasOlder && (
-        <button name="older" onClick={chat.loadOlder}>
-          Show older messages
-        </button>
-      )}
-      {messages.map(message => (
-        <Message key={message.id} {...{ message, sendMessage, addToolApprovalResponse }} />
-      ))}
-      {error && <p role="alert">{error.message}</p>}
-      {chat.queue.map(({ id, parts }) => (
-        <p key={id} className="queued">
-          {parts.find(part => part.type === 'text')?.text}
-        </p>
-      ))}
-      <form action={form => void sendMessage({ text: String(form.get('text')), files: files.current!.files! })}>
-        <input name="text" placeholder="Read 20 lines of the log" autoComplete="off" required autoFocus />
-        <input ref={files} type="file" accept="image/*" multiple />
-        <button name="send">Send</button>
-        {isBusy && (
-          <button name="stop" type="button" onClick={stop}>
-            Stop
+    <>
+      <ChatList status={status} />
+      <main data-status={status}>
+        {chat.hasOlder && (
+          <button name="older" onClick={chat.loadOlder}>
+            Show older messages
           </button>
         )}
-        {!isBusy && messages.length > 0 && (
-          <button name="again" type="button" onClick={() => regenerate()}>
-            Answer again
-          </button>
-        )}
-      </form>
-    </main>
+        {messages.map(message => (
+          <Message key={message.id} {...{ message, sendMessage, addToolApprovalResponse }} />
+        ))}
+        {error && <p role="alert">{error.message}</p>}
+        {chat.queue.map(({ id, parts }) => (
+          <p key={id} className="queued">
+            {parts.find(part => part.type === 'text')?.text}
+          </p>
+        ))}
+        <form action={form => void sendMessage({ text: String(form.get('text')), files: files.current!.files! })}>
+          <input name="text" placeholder="Read 20 lines of the log" autoComplete="off" required autoFocus />
+          <input ref={files} type="file" accept="image/*" multiple />
+          <button name="send">Send</button>
+          {isBusy && (
+            <button name="stop" type="button" onClick={stop}>
+              Stop
+            </button>
+          )}
+          {!isBusy && messages.length > 0 && (
+            <button name="again" type="button" onClick={() => regenerate()}>
+              Answer again
+            </button>
+          )}
+        </form>
+      </main>
+    </>
   )
 }
 
-function ChatList() {
-  const { data: chats = [] } = useQuery(list, 'all')
+type ListedChat = ListedSession<{ title: string }>
+
+async function listLatestChats(signal: AbortSignal): Promise<ListedChat[]> {
+  const chats: ListedChat[] = []
+  for await (const chat of client.list('chat', { tag: `user:${user}`, signal })) if (chats.push(chat) === 50) break
+  return chats
+}
+
+/** Loads the list again whenever the status of the open chat changes. */
+function ChatList({ status }: { status: string }) {
+  const [chats, setChats] = useState<ListedChat[]>([])
+  useEffect(() => {
+    const stale = new AbortController()
+    listLatestChats(stale.signal).then(setChats, error => stale.signal.aborted || console.error(error))
+    return () => stale.abort()
+  }, [status])
+
   return (
     <nav>
       <a href={linkTo(`chat:${user}:${crypto.randomUUID()}`)}>New chat</a>
-      {chats.map(({ key, value }) => (
-        <a key={key} href={linkTo(key)}>
-          {value.title} <time>{new Date(value.at).toLocaleString()}</time>
+      {chats.map(({ id, order, summary }) => (
+        <a key={id} href={linkTo(id)}>
+          {summary.title} <time>{new Date(order).toLocaleString()}</time>
         </a>
       ))}
     </nav>
@@ -110,8 +125,5 @@ function ChatList() {
 }
 
 createRoot(document.body.appendChild(document.createElement('div'))).render(
-  <>
-    <ChatList />
-    <Chat id={params.get('id') ?? `chat:${user}:first`} />
-  </>,
+  <Chat id={params.get('id') ?? `chat:${user}:first`} />,
 )

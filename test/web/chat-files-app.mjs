@@ -5,7 +5,6 @@ import { isStepCount, jsonSchema, streamText } from '../../examples/chat/node_mo
 import { MockLanguageModelV4 } from '../../examples/chat/node_modules/ai/dist/test/index.js'
 import { defineChat } from '../../examples/chat/node_modules/baton-sdk/dist/ai.js'
 import { serve } from '../../examples/chat/node_modules/baton-sdk/dist/index.js'
-import { chatList } from '../../examples/chat/chat-list.ts'
 
 async function* parse(body) {
   for await (const line of createInterface(Readable.fromWeb(body))) yield JSON.parse(line)
@@ -23,7 +22,4 @@ const model = new MockLanguageModelV4({
 })
 const tools = { look: { inputSchema: jsonSchema({}), execute: () => 'seen' } }
 
-await serve({
-  chat: defineChat(turn => streamText({ ...turn, model, tools }), { stopWhen: isStepCount(5) }),
-  chats: chatList,
-})
+await serve({ chat: defineChat(turn => streamText({ ...turn, model, tools }), { stopWhen: isStepCount(5) }) })
