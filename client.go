@@ -145,20 +145,33 @@ func (c *Client) Listen(ctx context.Context, id string, secret []byte) (*Session
 // JoinOptions are the options of [Client.Join]. The zero value joins an existing session as a member.
 type JoinOptions struct {
 	// Open opens the session if there is none, and if its type lets the user open it. If several clients do so at once,
-	// all get the same session. A Session that has been attached never opens its id again.
+	// all get the same session. A Session that has been attached never opens its id again, and no Join opens an id from
+	// [Client.Create].
 	Open bool
 	// Listen attaches as a listener, like [Client.Listen].
 	Listen bool
 }
 
 // Join attaches to a session without its secret, as the user that ClientConfig.Credentials names. The session's type
-// decides what the user may do: see server.Mux.HandleLogins, or authorize in an app. The Session has no Secret.
+// decides what the user may do: see server.SessionType, or authorize in an app. The Session has no Secret.
 //
 // Join fails with NOT_AUTHORISED if the credentials name no user, with PERMISSION_DENIED if the type refuses the user, or
 // lets the user only listen and o.Listen is not set, and with the errors for a missing session. It retries while no app
 // is connected. If a handler expels the user, and the type refuses the user then, the Session ends with PERMISSION_DENIED.
+// If the join hook refuses the user, Join fails with the hook's [AppError].
 func (c *Client) Join(ctx context.Context, id string, o JoinOptions) (*Session, error) {
 	s, err := c.c.Join(ctx, id, client.JoinOptions(o))
+	if err != nil {
+		return nil, err
+	}
+	return &Session{s}, nil
+}
+
+// Create opens a new session of a type, such as "doc", and joins it like [Client.Join]. The session has a generated id,
+// such as "doc:~3f9a…", which nobody can open again after the session has ended. Create fails like Join, and with
+// PERMISSION_DENIED if the type does not let the user open sessions.
+func (c *Client) Create(ctx context.Context, sessionType string) (*Session, error) {
+	s, err := c.c.Create(ctx, sessionType)
 	if err != nil {
 		return nil, err
 	}

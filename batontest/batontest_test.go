@@ -248,9 +248,10 @@ func TestLostResultsRepeatNoCall(t *testing.T) {
 func TestLogin(t *testing.T) {
 	ban := func(tx *server.Tx, user string) error { return errors.Join(tx.Put(user, nil), tx.Expel(user)) }
 	newMux := counter(ban, func(mux *server.Mux) {
-		mux.HandleLogins("room:", server.Logins{
-			AuthorizeOpen: func(_ context.Context, l server.Login) (time.Duration, error) {
-				return map[string]time.Duration{"ada": time.Hour}[l.User], nil
+		mux.HandleType("room:", server.SessionType{
+			TTL: time.Hour,
+			AuthorizeOpen: func(_ context.Context, l server.Login) (bool, error) {
+				return l.User == "ada", nil
 			},
 			Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
 				if _, banned := v.Get(l.User); banned {

@@ -7,8 +7,9 @@ var budgets = map[string]work{
 	"keyed call": {logBytes: 207, allocations: 22.5, rowOperations: 12.4, pebbleReads: 0},
 	"open":       {logBytes: 218, allocations: 100, rowOperations: 25.8, pebbleReads: 0},
 	"append":     {logBytes: 185, allocations: 41.8, rowOperations: 7.3, pebbleReads: 0},
-	"wake":       {logBytes: 99, allocations: 84, rowOperations: 13.6, pebbleReads: 2.3},
 	"failover":   {logBytes: 26, allocations: 28.4, rowOperations: 7.5, pebbleReads: 0},
+	// The query that wakes a session also restarts its TTL.
+	"wake": {logBytes: 138, allocations: 104.4, rowOperations: 19.8, pebbleReads: 2.3},
 	// The owner answers a query under its lease.
 	"query": {logBytes: 0, allocations: 0, rowOperations: 0, pebbleReads: 0},
 	// Whether a move or a drain reads pebble depends on the random ids of the migrations.

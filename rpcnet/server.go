@@ -299,6 +299,7 @@ func (s *Server) serveStream(st *Stream) {
 			_ = st.out.Send(helloFrame(s.cfg.Hello()), true)
 		}
 	case *wire.ClientFrame_Open:
+		st.listens = k.Open.GetListen()
 		if s.acceptPeerOrEndStream(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) &&
 			s.addSession(st, k.Open.GetSession(), false) {
 			s.cfg.Serve(st, f)

@@ -24,7 +24,7 @@ type AuthRequest struct {
 	// the session, which is checked later.
 	Resume bool
 	// Login is set, together with Resume, if the client has no secret. The session's type then decides what the
-	// identity may do; see [Mux.HandleLogins]. Session is empty if the user lists their own sessions.
+	// identity may do; see [SessionType]. Session is empty if the user lists their own sessions.
 	Login bool
 	// Permission is the permission that the client requests: PermitListen for a
 	// listener, PermitClose for a client that opens the session or logs in, and otherwise
@@ -71,7 +71,7 @@ type Identity struct {
 	// client's connection then, and the client attaches again without losing a call.
 	Expires time.Time
 	// Claims is a JSON object of at most 8 KiB with what else the credentials say, such as the user's roles. It may be
-	// nil. The hooks of [Logins] and those of apps get it. Their answer holds only for these exact bytes, so return the
+	// nil. The hooks of [SessionType] and those of apps get it. Their answer holds only for these exact bytes, so return the
 	// same bytes each time for the same credentials. It is nil in AuthRequest.Previous.
 	Claims json.RawMessage
 }

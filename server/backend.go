@@ -14,10 +14,13 @@ type SessionOptions struct {
 	// ID is up to 128 bytes of printable UTF-8. By default it is random, and in this node's cell if there are
 	// several cells.
 	ID string
+	// Type, instead of an ID, gives the session a generated id of that type, such as "doc:~3f9a…" for "doc". Nobody can
+	// open such an id again after the session has ended.
+	Type string
 	// Secret is 32 bytes. By default it is random.
 	Secret []byte
-	// TTL is how long the session lives without a client: a second to 90 days, or [baton.TTLNever]. The default
-	// is an hour.
+	// TTL is how long a session without a [SessionType] lives after its last use: a second to 90 days, or
+	// [baton.TTLNever]. The default is an hour.
 	TTL time.Duration
 	// Shared lets several clients attach at once.
 	Shared bool
@@ -40,8 +43,8 @@ func (n *Node) OpenSession(ctx context.Context, o SessionOptions) (id string, se
 
 // Call runs a method of the application on a session, from any node, and
 // returns the reply. It is meant for HTTP handlers, background jobs and
-// tasks. The session needs no client, and a call does not keep it from
-// expiring. The call takes effect once, despite retries, crashes and moves. The
+// tasks. The session needs no client, and a call restarts its
+// TTL. The call takes effect once, despite retries, crashes and moves. The
 // handler's error is returned as it would be to a client. Concurrent calls to
 // one session share commits.
 //
@@ -65,8 +68,8 @@ func (n *Node) Call(ctx context.Context, session, method string, payload []byte)
 // writes that were acknowledged before it began, and does not wait for running handlers. It fails
 // with NOT_READ_ONLY for a method that may write, and retries like [Node.Call].
 //
-// A query writes nothing to the log, unless it has to activate a session for an application
-// with live state; see [HandleLiveState].
+// A query restarts the session's TTL, which costs at most eight log entries in one TTL. It writes nothing else to the
+// log, unless it has to activate a session for an application with live state; see [HandleLiveState].
 func (n *Node) Query(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 	if err := backend.CheckMethod(method); err != nil {
 		return nil, err

@@ -49,19 +49,21 @@ func membersOf(v *handler.View) []Member {
 }
 
 // OnJoin registers the hook that runs when a member's first client attaches to a session, before that
-// client's calls. An error does not refuse the member; Config.Authorize does that.
+// client's calls. A user's call over HTTP joins too, and holds the member for ten seconds.
+//
+// An error refuses the member: its attach and its waiting calls fail with the hook's [baton.AppError], or
+// with PERMISSION_DENIED after any other error. [Tx.Members] already lists the member, so the hook can count seats.
 //
 // For each member, OnJoin and OnLeave alternate. Neither runs because a session moves or its owner
-// crashes, nor for a client that left again before the hook's turn. If OnJoin fails, [Tx.Members] does
-// not list the member, and OnLeave does not run for it.
+// crashes, nor for a client that left again before the hook's turn.
 func (m *Mux) OnJoin(hook func(tx *Tx, member Member) error) {
 	mustBeNew("OnJoin", m.onJoin != nil)
 	m.onJoin = hook
 }
 
 // OnLeave registers the hook that runs when a member's last client has detached, has been without its
-// connection for 3 seconds, or has not attached to a new owner within 15 seconds. It does not run when the session is
-// closed.
+// connection for 3 seconds, or has not attached to a new owner within 15 seconds. It waits until the member's
+// streams have closed. It does not run when the session is closed.
 func (m *Mux) OnLeave(hook func(tx *Tx, member Member) error) {
 	mustBeNew("OnLeave", m.onLeave != nil)
 	m.onLeave = hook

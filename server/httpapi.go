@@ -17,6 +17,7 @@ func (n *Node) openGateways(context.Context) error {
 		View: n.cluster.FSM().View, WatchSession: n.cluster.FSM().WatchSession, CatchUp: n.worker.Router().CatchUp,
 		CatchUpPassively: n.worker.Router().CatchUpPassively, Locate: n.worker.Router().Locate,
 		HasLeader: n.stale.followsLeader, KeepsIdleClients: n.worker.KeepsIdleClients, Confirm: n.stale.confirm,
+		KeepAlive: n.worker.KeepAlive,
 	}, n.cells, n.cluster.FSM().Subscribe)
 	n.web.views.RegisterPeerCalls(n.services)
 	return nil

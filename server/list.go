@@ -26,7 +26,7 @@ type Listing struct {
 }
 
 // SetListing replaces the session's listing when this handler's changes commit. A listing without tags is removed.
-// Lists do not ask [Logins].Authorize, so remove a user's tag when you withdraw the user's access. [Tx.Expel] does that,
+// Lists do not ask [SessionType].Authorize, so remove a user's tag when you withdraw the user's access. [Tx.Expel] does that,
 // unless the handler sets the tag again afterwards.
 //
 // SetListing fails with TOO_MANY or VALUE_TOO_LARGE beyond the limits of [Listing], with UPGRADE_NOT_FINAL below

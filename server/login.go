@@ -1,22 +1,18 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// Login is a user who wants to use a session without its secret; see [Mux.HandleLogins].
+// Login is a user who wants to use a session without its secret; see [SessionType].
 type Login struct {
 	// Session is the session's id.
 	Session string
@@ -30,59 +26,14 @@ type Login struct {
 	StateVersion uint32
 }
 
-// Logins holds the hooks that decide what a login gives. They run on any node of the session's cell, concurrently with
-// its handlers, and without middleware. They must return within two seconds. A [baton.AppError] refuses the user with
-// that error. After any other error the client tries again; it gets HANDLER_ERROR without the error's text.
-type Logins struct {
-	// Authorize returns the user's permission, up to [baton.PermitClose], or 0 to refuse the user. v has all acknowledged
-	// writes. A node uses a permission again for up to five seconds, for the same claims. A client that was admitted stays
-	// admitted, also through moves and crashes, until [Tx.Expel], a revocation, or credentials with other claims.
-	Authorize func(v *View, l Login) (baton.Permission, error)
-	// AuthorizeOpen runs if the session does not exist, and the client asks to open it. It returns the session's TTL, a
-	// second to 90 days or [baton.TTLNever], or 0 to refuse. The session is then opened, shared and with the user's
-	// identity, and Authorize runs. If AuthorizeOpen is nil, no login opens a session.
-	AuthorizeOpen func(ctx context.Context, l Login) (ttl time.Duration, err error)
-}
-
-// prefixLogins holds the hooks for the ids with a prefix.
-type prefixLogins struct {
-	prefix string
-	Logins
-}
-
-// HandleLogins lets users without a secret into the sessions whose ids begin with prefix, such as "doc:". The longest
-// prefix decides, also for the sessions of an app. In all other sessions a login gives nothing. Clients use
-// [baton.Client.Join]. HandleLogins panics if hooks.Authorize is nil.
-func (m *Mux) HandleLogins(prefix string, hooks Logins) {
-	mustBeNew(
-		fmt.Sprintf("HandleLogins(%q)", prefix),
-		slices.ContainsFunc(m.logins, func(l prefixLogins) bool { return l.prefix == prefix }),
-	)
-	if hooks.Authorize == nil {
-		panic("baton: HandleLogins needs Authorize")
-	}
-	m.logins = append(m.logins, prefixLogins{prefix, hooks})
-	slices.SortFunc(m.logins, func(a, b prefixLogins) int { return cmp.Compare(len(b.prefix), len(a.prefix)) })
-}
-
-// loginsOf returns the zero value if a session has no hooks.
-func (m *Mux) loginsOf(session string) Logins {
-	for _, l := range m.logins {
-		if strings.HasPrefix(session, l.prefix) {
-			return l.Logins
-		}
-	}
-	return Logins{}
-}
-
 // Expel puts a user out who has come by a login. When this handler's changes commit, the user's streams end, and get no push
-// of this handler. The user's next request asks [Logins].Authorize again, so change the state from which that decides in
+// of this handler. The user's next request asks [SessionType].Authorize again, so change the state from which that decides in
 // the same handler. The session's [Listing] loses the user's tag. Tickets and secrets stay valid. Expel fails with
 // BAD_REQUEST for an empty identity, and with TOO_MANY beyond 1,024 users.
 func (tx *Tx) Expel(identity string) error { return tx.tx.Expel(identity) }
 
 func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {
-	hook := a.loginsOf(v.Session()).Authorize
+	hook := a.typeOf(v.Session()).Authorize
 	if hook == nil {
 		return 0, handler.ErrNoAuthorizer
 	}
@@ -100,14 +51,18 @@ func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Per
 }
 
 func (a application) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, error) {
-	switch hooks := a.loginsOf(v.Session()); {
-	case hooks.Authorize == nil:
+	t := a.typeOf(v.Session())
+	switch {
+	case t.Authorize == nil:
 		return 0, handler.ErrNoAuthorizer
-	case hooks.AuthorizeOpen == nil:
+	case t.AuthorizeOpen == nil:
 		return 0, nil
-	default:
-		return hooks.AuthorizeOpen(v.Context(), Login{Session: v.Session(), User: v.Fence().Identity, Claims: claimsOrEmpty(claims)})
 	}
+	ok, err := t.AuthorizeOpen(v.Context(), Login{Session: v.Session(), User: v.Fence().Identity, Claims: claimsOrEmpty(claims)})
+	if err != nil || !ok {
+		return 0, err
+	}
+	return t.TTL, nil
 }
 
 func claimsOrEmpty(claims []byte) json.RawMessage {

@@ -58,6 +58,7 @@ const (
 	KindTaskResult    RequestKind = "task_result"
 	KindAlarmFailure  RequestKind = "alarm_failure"
 	KindUndeliverable RequestKind = "undeliverable"
+	KindCreate        RequestKind = "create"
 	KindJoin          RequestKind = "join"
 	KindLeave         RequestKind = "leave"
 	KindExpiry        RequestKind = "expiry"
@@ -105,6 +106,8 @@ func (m *Mux) dispatch(r Request) ([]byte, error) {
 		return m.tasks[r.Method].run(r.task, r.Payload)
 	case KindTaskResult:
 		return nil, m.tasks[r.Method].done(r.Tx, r.Payload, r.err)
+	case KindCreate:
+		return nil, m.typeOf(r.Fence.Session).OnCreate(r.Tx)
 	case KindJoin:
 		return nil, m.onJoin(r.Tx, r.member)
 	case KindLeave:
@@ -154,6 +157,9 @@ func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 	r := Request{
 		Kind: requestKinds[c.Origin], Method: c.Method, Payload: c.Payload, Fence: Fence(tx.Fence()), Tx: &Tx{tx: tx},
 		method: a.methods[c.Method], member: Member(c.Member), peer: c.Peer, err: c.Err, from: c.StateVersion,
+	}
+	if c.Creates {
+		r.Kind = KindCreate
 	}
 	switch r.Kind {
 	case KindStream:

@@ -14,7 +14,7 @@ type Mux struct {
 	methods    map[string]*method
 	tasks      map[string]*taskDefinition
 	signals    map[string]SignalHandler // nil for a signal that is relayed
-	logins     []prefixLogins           // the longest prefix first
+	types      []prefixType             // the longest prefix first
 	middleware []Middleware
 	invoke     Invoker // dispatch, wrapped in the middleware
 

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"iter"
 	"time"
@@ -133,24 +132,21 @@ func (tx *Tx) Send(session, method string, payload []byte) error {
 	return tx.tx.Send(session, method, payload)
 }
 
-// NewSession describes the session that a message opens. Its fields are those of [SessionOptions].
+// NewSession describes the session that a message opens.
 type NewSession struct {
-	TTL      time.Duration
-	Shared   bool
+	// Identity is that of [SessionOptions].
 	Identity string
 }
 
-// Opening returns a Sender whose messages open their receiver if it does not exist:
+// Opening returns a Sender whose messages open their receiver if it does not exist, unless its id is a generated one:
 //
-//	err := Seat.Send(tx.Opening(server.NewSession{Shared: true}), "table:7", players)
+//	err := Seat.Send(tx.Opening(server.NewSession{}), "table:7", players)
 //
-// The new session has no secret, so users reach it by their logins. If a quota or a budget has no room for it, the message
-// returns to the hook of [Mux.OnUndeliverable]. Send fails like [Tx.Send], and with BAD_REQUEST for invalid options.
+// The new session is shared, and has the TTL of its [SessionType], or an hour without one. It has no secret, so users reach
+// it by their logins. If a quota or a budget has no room for it, the message returns to the hook of [Mux.OnUndeliverable].
+// Send fails like [Tx.Send], and with BAD_REQUEST for an invalid identity.
 func (tx *Tx) Opening(o NewSession) baton.Sender {
-	return opener{
-		tx.tx,
-		&wire.MessageOpen{TtlUs: uint64(cmp.Or(o.TTL, wire.TTLDefault).Microseconds()), Shared: o.Shared, Identity: o.Identity},
-	}
+	return opener{tx.tx, &wire.MessageOpen{TtlUs: uint64(wire.TTLDefault.Microseconds()), Shared: true, Identity: o.Identity}}
 }
 
 type opener struct {

@@ -182,9 +182,6 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	if key := c.GetNode().GetRecord(); key != nil {
 		tx.RecordReply(s.ID, s.FirstEpoch, key, c.GetReply(), p.overdraft)
 	}
-	if c.GetNode().GetRenew() && s.ExpiresUS != 0 {
-		s.ExpiresUS = max(s.ExpiresUS, state.SaturatingAdd(tx.TimeUS(), s.TTLUS))
-	}
 }
 
 // replyBytesMax returns how many bytes of unacknowledged replies the deduplication window w may hold. The limit is

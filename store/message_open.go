@@ -53,6 +53,7 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 		TTLUS:        o.GetTtlUs(),
 		Shared:       o.GetShared(),
 		StateVersion: o.GetStateVersion(),
+		IsNew:        o.GetIsNew(),
 		// No known secret has this hash.
 		SecretHash: make([]byte, wire.HashBytes),
 		Nonce:      binary.BigEndian.AppendUint64(senderDigest(m), hashOfLog(tx)),

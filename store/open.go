@@ -43,6 +43,7 @@ func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code 
 		TTLUS:          c.GetTtlUs(),
 		Shared:         c.GetShared(),
 		Disposable:     c.GetDisposable(),
+		IsNew:          c.GetIsNew(),
 	}
 	if code := checkOpen(tx, c, s.Bytes()); code != wire.Code_OK {
 		return code

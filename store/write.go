@@ -256,9 +256,7 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 	return wire.Code_OK
 }
 
-// apply makes the changes that planWrite has planned for the Write c, and sends the Write's messages and pushes. It
-// stops the session's TTL if the session is now in use, for example because it has a timer, and starts the TTL if it no
-// longer is.
+// apply makes the changes that planWrite has planned for the Write c, and sends the Write's messages and pushes.
 func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
 	sendMessages(tx, s, c.GetSends())
 	for _, change := range p.changes {
@@ -284,9 +282,8 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 		tx.SetListing(s, l)
 	}
 	s.Closing = s.Closing || c.GetClose()
-	if s.IsInUse() == (s.ExpiresUS != 0) {
-		s.ResetTTL(tx.TimeUS())
-	}
+	s.IsNew = s.IsNew && !c.GetHook().GetCreate()
+	updateTTL(tx, s, c)
 	tx.TrimOutbox(s, p.outbox)
 	for i, payload := range c.GetPushes() {
 		tx.Push(s, payload, c.RecipientOf(i))
@@ -304,7 +301,8 @@ func reportChange(tx *state.Tx, s *state.Session, res *wire.Result) {
 
 // checkWrite validates a Write without reference to the state.
 func checkWrite(c *wire.Write) wire.Code {
-	if len(c.GetChanges()) > changesMax || len(c.GetExpel()) > wire.ExpelMax || c.GetListing().Check() != nil {
+	if len(c.GetChanges()) > changesMax || len(c.GetExpel()) > wire.ExpelMax || c.GetListing().Check() != nil ||
+		!isValidTypeTTL(c.GetTtlUs()) {
 		return wire.Code_BAD_REQUEST
 	}
 	for _, ch := range c.GetChanges() {

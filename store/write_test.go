@@ -436,6 +436,7 @@ func TestEveryEffectOfAWriteIsKnown(t *testing.T) {
 		"listing",
 		"no_room",
 		"shared_values",
+		"ttl_us",
 	}
 	fields := (&wire.Write{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {

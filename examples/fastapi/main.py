@@ -23,7 +23,7 @@ class Order(BaseModel):
     status: Literal["open", "paying", "paid"] = "open"
 
 
-order = baton.SessionType("order", state=Order)
+order = baton.SessionType("order", ttl=24 * 3600, state=Order)
 
 
 def check_open(state: Order) -> None:
@@ -95,7 +95,7 @@ Session = Annotated[baton.AsyncSession, Depends(order_session)]
 @app.post("/orders", status_code=201)
 async def open_order(user: User) -> dict[str, UUID]:
     order_id = uuid4()
-    await order_session(user, order_id).open(identity=user, ttl=24 * 3600)
+    await client.create(id=order_session(user, order_id).id, identity=user)
     return {"id": order_id}
 
 

@@ -9,16 +9,17 @@ const drawCard = () => 1 + Math.floor(Math.random() * 9)
 
 /** Sends each player to a table, and keeps their best scores. */
 export const lobby = defineSession({
+  ttlSeconds: 'never',
   state: { arrivals: 0 },
   collections: { tables: map<string>(), records: map<number>() },
   topics: { table: shape<string>() },
-  authorizeOpen: ({ id }) => id === 'lobby:main' && { ttlSeconds: 'never' },
+  authorizeOpen: ({ id }) => id === 'lobby:main',
   authorize: () => 'call',
   calls: {
     async play(tx) {
       const id = (await tx.tables.get(tx.identity)) ?? `table:${Math.floor(tx.state.arrivals++ / playersPerTable)}`
       tx.tables.set(tx.identity, id)
-      tx.send(table, id, { open: { shared: true } }).admit(tx.identity)
+      tx.send(table, id, { open: true }).admit(tx.identity)
     },
     admitted: call((tx, player: string) => {
       tx.to(player).push('table', tx.sender!)
@@ -41,6 +42,7 @@ const scoresOf = (players: readonly Player[]) => players.map(({ name, score }) =
 
 /** Runs one game. Scores and hands are durable. Positions are in memory, so a crash takes them back to the last save. */
 export const table = defineSession({
+  ttlSeconds: 3600,
   state: { players: [] as Player[], coin: { number: 0, x: 100, y: 100 }, bodies: [] as [string, Body][] },
   topics: { scores: shape<{ name: string; score: number }[]>(), hand: shape<number[]>() },
   signals: {

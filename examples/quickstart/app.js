@@ -1,6 +1,7 @@
 import { defineSession, serve } from 'baton-sdk'
 
 const counter = defineSession({
+  ttlSeconds: 3600,
   state: { count: 0 },
   authorizeOpen: () => true,
   authorize: () => 'call', // every user who has logged in

@@ -473,6 +473,23 @@ func (c *Client) Join(ctx context.Context, id string, o JoinOptions) (*Session, 
 	return c.newSession(ctx, machineConfig{session: id, login: true, mayOpen: o.Open, listen: o.Listen})
 }
 
+// Create is Join for a new session of a type, whose id it generates. The nonce of that id is the secret of the client's
+// tab, which the node passes on to nobody.
+func (c *Client) Create(ctx context.Context, sessionType string) (*Session, error) {
+	nonce, err := c.randomBytes(wire.IDBytes)
+	if err != nil {
+		return nil, err
+	}
+	if sessionType == "" {
+		return nil, badRequest("name the type of the new session")
+	}
+	id := wire.TypedID(sessionType, nonce)
+	if err := wire.CheckSessionID(id); err != nil {
+		return nil, err
+	}
+	return c.newSession(ctx, machineConfig{session: id, login: true, mayOpen: true, tab: nonce})
+}
+
 // Close leaves every session, which lives on in the cluster until its TTL runs
 // out, and closes all connections. Calls in progress fail with SHUTTING_DOWN. Before
 // that it acknowledges the pushes that have arrived, and waits for ResponseTimeout

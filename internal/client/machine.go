@@ -86,6 +86,7 @@ type machineConfig struct {
 	session         string
 	secret          []byte
 	login, mayOpen  bool   // as in wire.AttachReq
+	tab             []byte // likewise
 	credentials     []byte // sent with each attach
 	renews          bool   // the application can supply new credentials
 	instance        []byte
@@ -236,6 +237,7 @@ func (m *sessionMachine) attachReq(relay bool, relayTo string) *wire.AttachReq {
 		Recovery:    m.recovery,
 		Login:       m.cfg.login,
 		Open:        m.cfg.mayOpen,
+		Tab:         m.cfg.tab,
 		Known:       m.known,
 	}
 }

@@ -825,8 +825,9 @@ type OpenReq struct {
 	IdentityTag string `protobuf:"bytes,64,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"` // as in AttachReq
 	// nearby requests Bye.other_session if the id is in another cell than the node. Only a first attempt may set it.
 	Nearby        bool   `protobuf:"varint,520,opt,name=nearby,proto3" json:"nearby,omitempty"`
-	Guest         bool   `protobuf:"varint,526,opt,name=guest,proto3" json:"guest,omitempty"` // as in AttachReq
-	Tab           []byte `protobuf:"bytes,540,opt,name=tab,proto3" json:"tab,omitempty"`      // as in AttachReq
+	Guest         bool   `protobuf:"varint,526,opt,name=guest,proto3" json:"guest,omitempty"`   // as in AttachReq
+	Tab           []byte `protobuf:"bytes,540,opt,name=tab,proto3" json:"tab,omitempty"`        // as in AttachReq
+	Listen        bool   `protobuf:"varint,541,opt,name=listen,proto3" json:"listen,omitempty"` // as in AttachReq, so the client does not become a member
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -961,6 +962,13 @@ func (x *OpenReq) GetTab() []byte {
 	return nil
 }
 
+func (x *OpenReq) GetListen() bool {
+	if x != nil {
+		return x.Listen
+	}
+	return false
+}
+
 // AttachReq attaches a client instance using the session's secret. During a move, an
 // AttachReq with the migration's token opens a warm stream to the target.
 type AttachReq struct {
@@ -980,8 +988,7 @@ type AttachReq struct {
 	Relay   bool   `protobuf:"varint,11,opt,name=relay,proto3" json:"relay,omitempty"`
 	RelayTo string `protobuf:"bytes,12,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"` // node id
 	// listen makes the client a listener, which receives pushes and may query. A listener
-	// is not recorded in the log, does not displace a client, and does not keep the
-	// session from expiring.
+	// is not recorded in the log, and does not displace a client.
 	Listen bool `protobuf:"varint,130,opt,name=listen,proto3" json:"listen,omitempty"`
 	// guest makes the stream carry only requests, and no pushes; the client reads those as a listener. A guest
 	// displaces no client and is not displaced, and the outbox does not wait for it. Pages are guests.
@@ -991,7 +998,8 @@ type AttachReq struct {
 	Tab []byte `protobuf:"bytes,150,opt,name=tab,proto3" json:"tab,omitempty"`
 	// login replaces the secret: the session's type decides by the client's identity.
 	Login bool `protobuf:"varint,142,opt,name=login,proto3" json:"login,omitempty"`
-	// open lets a login open the session if there is none, and if its type allows that.
+	// open lets a login open the session if there is none, and if its type allows that. If the id is a generated id of a
+	// type, tab must be the nonce from which the id derives.
 	Open bool `protobuf:"varint,143,opt,name=open,proto3" json:"open,omitempty"`
 	// known is the last_push of any earlier Attached of the login's handle. The login then reaches no other session
 	// of the id, and opens none.
@@ -3125,7 +3133,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12+\n" +
 	"\x04self\x18\x03 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04self\x12-\n" +
-	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\x93\x03\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xac\x03\n" +
 	"\aOpenReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -3144,7 +3152,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\fidentity_tag\x18@ \x01(\tR\videntityTag\x12\x17\n" +
 	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\x12\x15\n" +
 	"\x05guest\x18\x8e\x04 \x01(\bR\x05guest\x12\x11\n" +
-	"\x03tab\x18\x9c\x04 \x01(\fR\x03tab\"\x85\x05\n" +
+	"\x03tab\x18\x9c\x04 \x01(\fR\x03tab\x12\x17\n" +
+	"\x06listen\x18\x9d\x04 \x01(\bR\x06listen\"\x85\x05\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +

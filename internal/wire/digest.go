@@ -64,6 +64,9 @@ func Digest(w *Write) uint64 {
 		writeUint(d, uint64(l.GetOrder()))
 		writeBytes(d, l.GetSummary())
 	}
+	if us := w.GetTtlUs(); us != 0 {
+		writeUint(d, us)
+	}
 	r := w.GetReply()
 	writeUint(d, uint64(r.GetCode()))
 	writeString(d, r.GetMessage())

@@ -61,6 +61,12 @@ var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.Write.shared_values":        StreamLevel,
 	"baton.wire.v1.Write.listing":              ListingLevel,
 	"baton.wire.v1.RestorePage.listing":        ListingLevel,
+	"baton.wire.v1.Write.ttl_us":               LifecycleLevel,
+	"baton.wire.v1.HookOrigin.create":          LifecycleLevel,
+	"baton.wire.v1.HookOrigin.shorten_ttl":     LifecycleLevel,
+	"baton.wire.v1.OpenSession.is_new":         LifecycleLevel,
+	"baton.wire.v1.MessageOpen.is_new":         LifecycleLevel,
+	"baton.wire.v1.SessionRow.is_new":          LifecycleLevel,
 	"baton.wire.v1.Settings.tuning":            TuningLevel,
 }
 

@@ -219,6 +219,9 @@ const PushMethod = "baton.push"
 // calls.
 const AckMethod = "baton.ack"
 
+// CreateMethod is the method that a node calls to wait for the creation of a new session. It does nothing itself.
+const CreateMethod = "baton.create"
+
 // AppPrefix begins the keys that apps keep in a session.
 const AppPrefix = "baton.app/"
 
@@ -242,6 +245,7 @@ const ResolveMethod = "baton.failure.resolve"
 func IsReservedMethod(name string) bool {
 	return strings.HasPrefix(name, StreamOpenPrefix) || name == PushMethod || name == AckMethod || name == TaskReportMethod ||
 		name == ResolveMethod ||
+		name == CreateMethod ||
 		name == ReadMethod ||
 		name == RoomCallMethod ||
 		name == TaskCallMethod

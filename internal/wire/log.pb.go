@@ -918,6 +918,7 @@ type Command struct {
 	//	*Command_SetTrust
 	//	*Command_BeginErasure
 	//	*Command_SweepErasure
+	//	*Command_RenewSession
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1648,6 +1649,15 @@ func (x *Command) GetSweepErasure() *SweepErasure {
 	return nil
 }
 
+func (x *Command) GetRenewSession() *RenewSession {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_RenewSession); ok {
+			return x.RenewSession
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1960,6 +1970,10 @@ type Command_SweepErasure struct {
 	SweepErasure *SweepErasure `protobuf:"bytes,625,opt,name=sweep_erasure,json=sweepErasure,proto3,oneof"`
 }
 
+type Command_RenewSession struct {
+	RenewSession *RenewSession `protobuf:"bytes,640,opt,name=renew_session,json=renewSession,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Kind() {}
 
 func (*Command_RegisterWorker) isCommand_Kind() {}
@@ -2113,6 +2127,8 @@ func (*Command_SetTrust) isCommand_Kind() {}
 func (*Command_BeginErasure) isCommand_Kind() {}
 
 func (*Command_SweepErasure) isCommand_Kind() {}
+
+func (*Command_RenewSession) isCommand_Kind() {}
 
 // Result is the outcome of one command. A refusal is a code, and is the same on every
 // replica.
@@ -3198,6 +3214,7 @@ type OpenSession struct {
 	// Result.idle. Its next copy sets checked, and lists in unused those of the idle sessions that it may end.
 	Checked       bool     `protobuf:"varint,713,opt,name=checked,proto3" json:"checked,omitempty"`
 	Unused        []string `protobuf:"bytes,714,rep,name=unused,proto3" json:"unused,omitempty"`
+	IsNew         bool     `protobuf:"varint,720,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"` // as in SessionRow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3337,6 +3354,13 @@ func (x *OpenSession) GetUnused() []string {
 		return x.Unused
 	}
 	return nil
+}
+
+func (x *OpenSession) GetIsNew() bool {
+	if x != nil {
+		return x.IsNew
+	}
+	return false
 }
 
 // Attach attaches a client instance under the given attachment number of the session's
@@ -4286,7 +4310,10 @@ type Write struct {
 	Listing *Listing `protobuf:"bytes,45,opt,name=listing,proto3" json:"listing,omitempty"`
 	// no_room is set if the leader has removed the Write's effects, because the disks have no room for them. The Write
 	// is then refused with BUDGET_EXCEEDED, unless it is a duplicate.
-	NoRoom        bool `protobuf:"varint,37,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`
+	NoRoom bool `protobuf:"varint,37,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`
+	// ttl_us is the TTL of the session's type, or 0. The session gets it if it is longer than its own, or if
+	// HookOrigin.shorten_ttl is set.
+	TtlUs         uint64 `protobuf:"varint,50,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4499,6 +4526,13 @@ func (x *Write) GetNoRoom() bool {
 		return x.NoRoom
 	}
 	return false
+}
+
+func (x *Write) GetTtlUs() uint64 {
+	if x != nil {
+		return x.TtlUs
+	}
+	return 0
 }
 
 type isWrite_Origin interface {
@@ -4868,7 +4902,9 @@ func (x *Delivery) GetFailureText() string {
 // record: a second copy of its Write finds another state than the one that it names.
 type HookOrigin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Upgrade       bool                   `protobuf:"varint,1,opt,name=upgrade,proto3" json:"upgrade,omitempty"` // the Write raises the session's state version to its owner's
+	Upgrade       bool                   `protobuf:"varint,1,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                         // the Write raises the session's state version to its owner's
+	Create        bool                   `protobuf:"varint,2,opt,name=create,proto3" json:"create,omitempty"`                           // the Write clears SessionRow.is_new
+	ShortenTtl    bool                   `protobuf:"varint,3,opt,name=shorten_ttl,json=shortenTtl,proto3" json:"shorten_ttl,omitempty"` // see Write.ttl_us
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4901,6 +4937,20 @@ func (x *HookOrigin) ProtoReflect() protoreflect.Message {
 func (x *HookOrigin) GetUpgrade() bool {
 	if x != nil {
 		return x.Upgrade
+	}
+	return false
+}
+
+func (x *HookOrigin) GetCreate() bool {
+	if x != nil {
+		return x.Create
+	}
+	return false
+}
+
+func (x *HookOrigin) GetShortenTtl() bool {
+	if x != nil {
+		return x.ShortenTtl
 	}
 	return false
 }
@@ -5065,6 +5115,7 @@ type MessageOpen struct {
 	Identity      string                 `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
 	Token         string                 `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`                                    // of the app that has sent the message
 	StateVersion  uint32                 `protobuf:"varint,5,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"` // the store sets it to the sender's
+	IsNew         bool                   `protobuf:"varint,6,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`                      // as in SessionRow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5127,6 +5178,13 @@ func (x *MessageOpen) GetStateVersion() uint32 {
 		return x.StateVersion
 	}
 	return 0
+}
+
+func (x *MessageOpen) GetIsNew() bool {
+	if x != nil {
+		return x.IsNew
+	}
+	return false
 }
 
 // Member is a user of a session whose application has a join or leave hook. It has its row from before its join hook
@@ -6546,6 +6604,63 @@ func (x *CloseSession) GetOwner() *Owner {
 	return nil
 }
 
+// RenewSession restarts the TTL of a session that is only read, and grants an eighth of the TTL more. Any node may
+// propose it, and it does not wake the session.
+type RenewSession struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	FirstEpoch    uint64                 `protobuf:"varint,2,opt,name=first_epoch,json=firstEpoch,proto3" json:"first_epoch,omitempty"`
+	TtlUs         uint64                 `protobuf:"varint,3,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"` // as in Write
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewSession) Reset() {
+	*x = RenewSession{}
+	mi := &file_wire_log_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewSession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewSession) ProtoMessage() {}
+
+func (x *RenewSession) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *RenewSession) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *RenewSession) GetFirstEpoch() uint64 {
+	if x != nil {
+		return x.FirstEpoch
+	}
+	return 0
+}
+
+func (x *RenewSession) GetTtlUs() uint64 {
+	if x != nil {
+		return x.TtlUs
+	}
+	return 0
+}
+
 // CloseUnowned closes a session that sleeps or has lost its owner, so no worker has to be able to read it. Refusals:
 // STALE_EPOCH, OWNER_VALID, RETRY.
 type CloseUnowned struct {
@@ -6558,7 +6673,7 @@ type CloseUnowned struct {
 
 func (x *CloseUnowned) Reset() {
 	*x = CloseUnowned{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6685,7 @@ func (x *CloseUnowned) String() string {
 func (*CloseUnowned) ProtoMessage() {}
 
 func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6623,7 +6738,7 @@ type BeginRestore struct {
 
 func (x *BeginRestore) Reset() {
 	*x = BeginRestore{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6635,7 +6750,7 @@ func (x *BeginRestore) String() string {
 func (*BeginRestore) ProtoMessage() {}
 
 func (x *BeginRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +6874,7 @@ type StageRestore struct {
 
 func (x *StageRestore) Reset() {
 	*x = StageRestore{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6771,7 +6886,7 @@ func (x *StageRestore) String() string {
 func (*StageRestore) ProtoMessage() {}
 
 func (x *StageRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6830,7 +6945,7 @@ type RestorePage struct {
 
 func (x *RestorePage) Reset() {
 	*x = RestorePage{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6842,7 +6957,7 @@ func (x *RestorePage) String() string {
 func (*RestorePage) ProtoMessage() {}
 
 func (x *RestorePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6899,7 +7014,7 @@ type EndRestore struct {
 
 func (x *EndRestore) Reset() {
 	*x = EndRestore{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6911,7 +7026,7 @@ func (x *EndRestore) String() string {
 func (*EndRestore) ProtoMessage() {}
 
 func (x *EndRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6984,7 +7099,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6996,7 +7111,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7046,7 +7161,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7058,7 +7173,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7133,7 +7248,7 @@ type Inherit struct {
 
 func (x *Inherit) Reset() {
 	*x = Inherit{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7145,7 +7260,7 @@ func (x *Inherit) String() string {
 func (*Inherit) ProtoMessage() {}
 
 func (x *Inherit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7206,7 +7321,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7218,7 +7333,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7274,7 +7389,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7286,7 +7401,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7399,7 +7514,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7411,7 +7526,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7452,7 +7567,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7464,7 +7579,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7530,7 +7645,7 @@ type BatchedPivot struct {
 
 func (x *BatchedPivot) Reset() {
 	*x = BatchedPivot{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7542,7 +7657,7 @@ func (x *BatchedPivot) String() string {
 func (*BatchedPivot) ProtoMessage() {}
 
 func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7591,7 +7706,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7603,7 +7718,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7639,7 +7754,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7651,7 +7766,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7698,7 +7813,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7710,7 +7825,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7777,7 +7892,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7789,7 +7904,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7840,7 +7955,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7852,7 +7967,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7890,7 +8005,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7902,7 +8017,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7944,7 +8059,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7956,7 +8071,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7983,7 +8098,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7995,7 +8110,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8021,7 +8136,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8033,7 +8148,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8064,7 +8179,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8076,7 +8191,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8141,7 +8256,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8153,7 +8268,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8198,7 +8313,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8210,7 +8325,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8265,7 +8380,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8277,7 +8392,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8386,7 +8501,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8398,7 +8513,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8460,7 +8575,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8472,7 +8587,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8540,7 +8655,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8552,7 +8667,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8616,7 +8731,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8628,7 +8743,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8703,7 +8818,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8715,7 +8830,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8765,7 +8880,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8777,7 +8892,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8817,7 +8932,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8829,7 +8944,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8919,7 +9034,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8931,7 +9046,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9023,7 +9138,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9035,7 +9150,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9091,7 +9206,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9103,7 +9218,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9149,7 +9264,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9161,7 +9276,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9261,7 +9376,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9273,7 +9388,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9315,7 +9430,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9327,7 +9442,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9366,7 +9481,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9378,7 +9493,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9434,7 +9549,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9446,7 +9561,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9491,7 +9606,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9503,7 +9618,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9601,7 +9716,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9613,7 +9728,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9685,7 +9800,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9697,7 +9812,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9743,7 +9858,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9755,7 +9870,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9801,7 +9916,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9813,7 +9928,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9870,7 +9985,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9882,7 +9997,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9955,7 +10070,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9967,7 +10082,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10068,7 +10183,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10080,7 +10195,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10124,7 +10239,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10136,7 +10251,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10173,7 +10288,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10185,7 +10300,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10242,7 +10357,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10254,7 +10369,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10376,7 +10491,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10388,7 +10503,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10438,7 +10553,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10450,7 +10565,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10498,7 +10613,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10510,7 +10625,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10624,7 +10739,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10636,7 +10751,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10679,7 +10794,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10691,7 +10806,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10729,7 +10844,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10741,7 +10856,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10793,7 +10908,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10805,7 +10920,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10931,7 +11046,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10943,7 +11058,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11023,7 +11138,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11035,7 +11150,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11089,7 +11204,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11101,7 +11216,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11159,7 +11274,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11171,7 +11286,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11218,7 +11333,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11230,7 +11345,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11304,7 +11419,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11316,7 +11431,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11478,7 +11593,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11490,7 +11605,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11551,7 +11666,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11563,7 +11678,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11641,7 +11756,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11653,7 +11768,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11697,7 +11812,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11709,7 +11824,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11753,7 +11868,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11765,7 +11880,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11815,7 +11930,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11827,7 +11942,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11865,7 +11980,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11877,7 +11992,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11919,7 +12034,7 @@ type KeptBackupParts struct {
 
 func (x *KeptBackupParts) Reset() {
 	*x = KeptBackupParts{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11931,7 +12046,7 @@ func (x *KeptBackupParts) String() string {
 func (*KeptBackupParts) ProtoMessage() {}
 
 func (x *KeptBackupParts) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11959,7 +12074,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11971,7 +12086,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12003,7 +12118,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12015,7 +12130,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12062,7 +12177,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12074,7 +12189,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12128,7 +12243,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12140,7 +12255,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12196,7 +12311,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12208,7 +12323,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12237,7 +12352,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12249,7 +12364,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12293,7 +12408,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12305,7 +12420,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12451,7 +12566,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12463,7 +12578,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12539,7 +12654,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12551,7 +12666,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12607,7 +12722,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12619,7 +12734,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12698,7 +12813,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12710,7 +12825,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12802,7 +12917,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12814,7 +12929,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12857,7 +12972,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12869,7 +12984,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12965,7 +13080,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12977,7 +13092,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13131,7 +13246,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13143,7 +13258,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13178,7 +13293,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13190,7 +13305,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13234,7 +13349,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13246,7 +13361,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13331,7 +13446,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13343,7 +13458,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13393,7 +13508,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13405,7 +13520,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13528,16 +13643,19 @@ type SessionRow struct {
 	StateBytes     uint64 `protobuf:"varint,20,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`       // of keys and timers, counted against StateBytesMax
 	OutboxPushes   uint32 `protobuf:"varint,21,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"` // the number of pushes in the outbox, which ends with the last push
 	// partial is set if state, outbox, timers, members, listing and the replies of clients are left out.
-	Partial       bool          `protobuf:"varint,22,opt,name=partial,proto3" json:"partial,omitempty"`
-	Listing       *Listing      `protobuf:"bytes,45,opt,name=listing,proto3" json:"listing,omitempty"`
-	Collections   []*Collection `protobuf:"bytes,40,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name. No row has their items
+	Partial     bool          `protobuf:"varint,22,opt,name=partial,proto3" json:"partial,omitempty"`
+	Listing     *Listing      `protobuf:"bytes,45,opt,name=listing,proto3" json:"listing,omitempty"`
+	Collections []*Collection `protobuf:"bytes,40,rep,name=collections,proto3" json:"collections,omitempty"` // sorted by name. No row has their items
+	// is_new is set until the session's type has created the session: until a Write with HookOrigin.create. It is never
+	// set if the Open already had all that the type would give the session.
+	IsNew         bool `protobuf:"varint,820,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13549,7 +13667,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13840,6 +13958,13 @@ func (x *SessionRow) GetCollections() []*Collection {
 	return nil
 }
 
+func (x *SessionRow) GetIsNew() bool {
+	if x != nil {
+		return x.IsNew
+	}
+	return false
+}
+
 type Migration struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Id          uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
@@ -13871,7 +13996,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13883,7 +14008,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14081,7 +14206,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14093,7 +14218,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14276,7 +14401,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14288,7 +14413,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14326,7 +14451,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14338,7 +14463,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14391,7 +14516,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14403,7 +14528,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14460,7 +14585,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14472,7 +14597,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14516,7 +14641,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14528,7 +14653,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14665,7 +14790,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14677,7 +14802,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14707,7 +14832,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14719,7 +14844,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14760,7 +14885,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14772,7 +14897,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14795,7 +14920,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14807,7 +14932,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14853,7 +14978,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14865,7 +14990,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14923,7 +15048,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14935,7 +15060,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14986,7 +15111,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14998,7 +15123,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15059,7 +15184,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15071,7 +15196,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15231,7 +15356,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15243,7 +15368,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15364,7 +15489,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15376,7 +15501,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15430,7 +15555,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15442,7 +15567,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15542,7 +15667,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15554,7 +15679,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15605,7 +15730,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15617,7 +15742,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15702,7 +15827,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15714,7 +15839,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15752,7 +15877,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15764,7 +15889,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15811,7 +15936,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15823,7 +15948,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15931,7 +16056,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15943,7 +16068,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15998,7 +16123,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16010,7 +16135,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16080,7 +16205,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16092,7 +16217,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16163,7 +16288,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16175,7 +16300,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16210,7 +16335,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16222,7 +16347,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16260,7 +16385,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16272,7 +16397,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16323,7 +16448,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16335,7 +16460,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16372,7 +16497,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16384,7 +16509,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16419,7 +16544,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16431,7 +16556,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16459,7 +16584,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16471,7 +16596,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16493,7 +16618,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16505,7 +16630,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16538,7 +16663,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16550,7 +16675,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16605,7 +16730,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16617,7 +16742,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16668,7 +16793,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16680,7 +16805,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16730,7 +16855,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16742,7 +16867,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16847,7 +16972,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16859,7 +16984,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16891,7 +17016,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16903,7 +17028,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16953,7 +17078,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16965,7 +17090,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16996,7 +17121,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17008,7 +17133,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17054,7 +17179,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17066,7 +17191,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17118,7 +17243,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17130,7 +17255,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17175,7 +17300,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17187,7 +17312,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17229,7 +17354,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17241,7 +17366,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17321,7 +17446,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17333,7 +17458,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17368,7 +17493,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17380,7 +17505,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17402,7 +17527,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17414,7 +17539,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17443,7 +17568,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17455,7 +17580,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17491,7 +17616,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17503,7 +17628,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17581,7 +17706,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17593,7 +17718,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17633,7 +17758,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x96%\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xdb%\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -17729,7 +17854,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"endRestore\x127\n" +
 	"\tset_trust\x18\xef\x04 \x01(\v2\x17.baton.wire.v1.SetTrustH\x00R\bsetTrust\x12C\n" +
 	"\rbegin_erasure\x18\xf0\x04 \x01(\v2\x1b.baton.wire.v1.BeginErasureH\x00R\fbeginErasure\x12C\n" +
-	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasureB\x06\n" +
+	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasure\x12C\n" +
+	"\rrenew_session\x18\x80\x05 \x01(\v2\x1b.baton.wire.v1.RenewSessionH\x00R\frenewSessionB\x06\n" +
 	"\x04kind\"\xa9\x06\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
@@ -17834,7 +17960,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x01(\tR\x02by\"@\n" +
 	"\fRemoveWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xc3\x03\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xdb\x03\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1f\n" +
@@ -17855,7 +17981,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"disposable\x12\x15\n" +
 	"\x05token\x18\xc8\x05 \x01(\tR\x05token\x12\x19\n" +
 	"\achecked\x18\xc9\x05 \x01(\bR\achecked\x12\x17\n" +
-	"\x06unused\x18\xca\x05 \x03(\tR\x06unused\"\xfe\x02\n" +
+	"\x06unused\x18\xca\x05 \x03(\tR\x06unused\x12\x16\n" +
+	"\x06is_new\x18\xd0\x05 \x01(\bR\x05isNew\"\xfe\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -17936,7 +18063,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xc4\a\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xdb\a\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -17964,7 +18091,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vcollections\x18\x1e \x03(\v2\x1f.baton.wire.v1.CollectionChangeR\vcollections\x12#\n" +
 	"\rshared_values\x18& \x03(\fR\fsharedValues\x120\n" +
 	"\alisting\x18- \x01(\v2\x16.baton.wire.v1.ListingR\alisting\x12\x17\n" +
-	"\ano_room\x18% \x01(\bR\x06noRoomB\b\n" +
+	"\ano_room\x18% \x01(\bR\x06noRoom\x12\x15\n" +
+	"\x06ttl_us\x182 \x01(\x04R\x05ttlUsB\b\n" +
 	"\x06origin\"M\n" +
 	"\aListing\x12\x12\n" +
 	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x14\n" +
@@ -17991,10 +18119,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bDelivery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\afailure\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
-	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"&\n" +
+	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"_\n" +
 	"\n" +
 	"HookOrigin\x12\x18\n" +
-	"\aupgrade\x18\x01 \x01(\bR\aupgrade\"\xb5\x03\n" +
+	"\aupgrade\x18\x01 \x01(\bR\aupgrade\x12\x16\n" +
+	"\x06create\x18\x02 \x01(\bR\x06create\x12\x1f\n" +
+	"\vshorten_ttl\x18\x03 \x01(\bR\n" +
+	"shortenTtl\"\xb5\x03\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -18013,13 +18144,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vslot_record\x18\xd9\x04 \x01(\x04R\n" +
 	"slotRecord\x12\x15\n" +
 	"\x05cause\x18\x8a\x05 \x01(\x04R\x05cause\x12/\n" +
-	"\x04open\x18\x8b\x05 \x01(\v2\x1a.baton.wire.v1.MessageOpenR\x04open\"\x93\x01\n" +
+	"\x04open\x18\x8b\x05 \x01(\v2\x1a.baton.wire.v1.MessageOpenR\x04open\"\xaa\x01\n" +
 	"\vMessageOpen\x12\x15\n" +
 	"\x06ttl_us\x18\x01 \x01(\x04R\x05ttlUs\x12\x16\n" +
 	"\x06shared\x18\x02 \x01(\bR\x06shared\x12\x1a\n" +
 	"\bidentity\x18\x03 \x01(\tR\bidentity\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12#\n" +
-	"\rstate_version\x18\x05 \x01(\rR\fstateVersion\"v\n" +
+	"\rstate_version\x18\x05 \x01(\rR\fstateVersion\x12\x15\n" +
+	"\x06is_new\x18\x06 \x01(\bR\x05isNew\"v\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x14\n" +
@@ -18157,7 +18289,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\fCloseSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
-	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\">\n" +
+	"\x05owner\x18\x03 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\"`\n" +
+	"\fRenewSession\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
+	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +
+	"firstEpoch\x12\x15\n" +
+	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\">\n" +
 	"\fCloseUnowned\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x8b\x03\n" +
@@ -18828,7 +18965,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xbb\v\n" +
+	" \x01(\bR\fprocessEnded\"\xd3\v\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -18882,7 +19019,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\routbox_pushes\x18\x15 \x01(\rR\foutboxPushes\x12\x18\n" +
 	"\apartial\x18\x16 \x01(\bR\apartial\x120\n" +
 	"\alisting\x18- \x01(\v2\x16.baton.wire.v1.ListingR\alisting\x12;\n" +
-	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\"\xa8\x05\n" +
+	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\x12\x16\n" +
+	"\x06is_new\x18\xb4\x06 \x01(\bR\x05isNew\"\xa8\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -19333,7 +19471,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 200)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 201)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -19403,155 +19541,156 @@ var file_wire_log_proto_goTypes = []any{
 	(*Cancel)(nil),            // 65: baton.wire.v1.Cancel
 	(*Ack)(nil),               // 66: baton.wire.v1.Ack
 	(*CloseSession)(nil),      // 67: baton.wire.v1.CloseSession
-	(*CloseUnowned)(nil),      // 68: baton.wire.v1.CloseUnowned
-	(*BeginRestore)(nil),      // 69: baton.wire.v1.BeginRestore
-	(*StageRestore)(nil),      // 70: baton.wire.v1.StageRestore
-	(*RestorePage)(nil),       // 71: baton.wire.v1.RestorePage
-	(*EndRestore)(nil),        // 72: baton.wire.v1.EndRestore
-	(*BindClose)(nil),         // 73: baton.wire.v1.BindClose
-	(*Assign)(nil),            // 74: baton.wire.v1.Assign
-	(*Inherit)(nil),           // 75: baton.wire.v1.Inherit
-	(*Expire)(nil),            // 76: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 77: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 78: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 79: baton.wire.v1.CommitPivot
-	(*BatchedPivot)(nil),      // 80: baton.wire.v1.BatchedPivot
-	(*AbortMigration)(nil),    // 81: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 82: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 83: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),             // 84: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),        // 85: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),        // 86: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),        // 87: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 88: baton.wire.v1.Locate
-	(*Tick)(nil),              // 89: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 90: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 91: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 92: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 93: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 94: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 95: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 96: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 97: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 98: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 99: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 100: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 101: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 102: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 103: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 104: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 105: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 106: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 107: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 108: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 109: baton.wire.v1.SetLimits
-	(*Tuning)(nil),            // 110: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 111: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 112: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 113: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 114: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 115: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 116: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 117: baton.wire.v1.Maker
-	(*Trust)(nil),             // 118: baton.wire.v1.Trust
-	(*Credential)(nil),        // 119: baton.wire.v1.Credential
-	(*Succession)(nil),        // 120: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 121: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 122: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 123: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 124: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 125: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 126: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 127: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 128: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 129: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 130: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 131: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 132: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 133: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 134: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 135: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 136: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 137: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 138: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 139: baton.wire.v1.LockOut
-	(*KeptBackupParts)(nil),   // 140: baton.wire.v1.KeptBackupParts
-	(*RevokeAPIToken)(nil),    // 141: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 142: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 143: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 144: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 145: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 146: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 147: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 148: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 149: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 150: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 151: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 152: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 153: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 154: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 155: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 156: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 157: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 158: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 159: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 160: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 161: baton.wire.v1.Migration
-	(*Job)(nil),               // 162: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 163: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 164: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 165: baton.wire.v1.Revocation
-	(*Row)(nil),               // 166: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 167: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 168: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 169: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 170: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 171: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 172: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 173: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 174: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 175: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 176: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 177: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 178: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 179: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 180: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 181: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 182: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 183: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 184: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 185: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 186: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 187: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 188: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 189: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 190: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 191: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 192: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 193: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 194: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 195: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 196: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 197: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 198: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 199: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 200: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 201: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 202: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 203: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 204: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 205: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 206: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 207: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 208: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 209: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 210: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 211: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 212: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 213: baton.wire.v1.Code
-	(*Login)(nil),             // 214: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 215: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 216: baton.wire.v1.Permission
+	(*RenewSession)(nil),      // 68: baton.wire.v1.RenewSession
+	(*CloseUnowned)(nil),      // 69: baton.wire.v1.CloseUnowned
+	(*BeginRestore)(nil),      // 70: baton.wire.v1.BeginRestore
+	(*StageRestore)(nil),      // 71: baton.wire.v1.StageRestore
+	(*RestorePage)(nil),       // 72: baton.wire.v1.RestorePage
+	(*EndRestore)(nil),        // 73: baton.wire.v1.EndRestore
+	(*BindClose)(nil),         // 74: baton.wire.v1.BindClose
+	(*Assign)(nil),            // 75: baton.wire.v1.Assign
+	(*Inherit)(nil),           // 76: baton.wire.v1.Inherit
+	(*Expire)(nil),            // 77: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 78: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 79: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 80: baton.wire.v1.CommitPivot
+	(*BatchedPivot)(nil),      // 81: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),    // 82: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 83: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 84: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),             // 85: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),        // 86: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),        // 87: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 88: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 89: baton.wire.v1.Locate
+	(*Tick)(nil),              // 90: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 91: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 92: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 93: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 94: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 95: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 96: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 97: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 98: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 99: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 100: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 101: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 102: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 103: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 104: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 105: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 106: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 107: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 108: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 109: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 110: baton.wire.v1.SetLimits
+	(*Tuning)(nil),            // 111: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 112: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 113: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 114: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 115: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 116: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 117: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 118: baton.wire.v1.Maker
+	(*Trust)(nil),             // 119: baton.wire.v1.Trust
+	(*Credential)(nil),        // 120: baton.wire.v1.Credential
+	(*Succession)(nil),        // 121: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 122: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 123: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 124: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 125: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 126: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 127: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 128: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 129: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 130: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 131: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 132: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 133: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 134: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 135: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 136: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 137: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 138: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 139: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 140: baton.wire.v1.LockOut
+	(*KeptBackupParts)(nil),   // 141: baton.wire.v1.KeptBackupParts
+	(*RevokeAPIToken)(nil),    // 142: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 143: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 144: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 145: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 146: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 147: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 148: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 149: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 150: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 151: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 152: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 153: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 154: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 155: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 156: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 157: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 158: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 159: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 160: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 161: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 162: baton.wire.v1.Migration
+	(*Job)(nil),               // 163: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 164: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 165: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 166: baton.wire.v1.Revocation
+	(*Row)(nil),               // 167: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 168: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 169: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 170: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 171: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 172: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 173: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 174: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 175: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 176: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 177: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 178: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 179: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 180: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 181: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 182: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 183: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 184: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 185: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 186: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 187: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 188: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 189: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 190: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 191: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 192: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 193: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 194: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 195: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 196: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 197: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 198: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 199: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 200: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 201: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 202: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 203: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 204: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 205: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 206: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 207: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 208: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 209: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 210: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 211: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 212: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 213: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 214: baton.wire.v1.Code
+	(*Login)(nil),             // 215: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 216: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 217: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -19567,331 +19706,332 @@ var file_wire_log_proto_depIdxs = []int32{
 	65,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
 	66,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
 	67,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	74,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	76,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	77,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	79,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	81,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	82,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	87,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	88,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	89,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	93,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	94,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	95,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	96,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	75,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	77,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	78,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	80,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	82,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	83,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	88,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	89,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	90,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	94,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	95,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	96,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	97,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	97,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	98,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	99,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	125, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	132, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
-	75,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	100, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	109, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	113, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	146, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	144, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	114, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	142, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	143, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	83,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	90,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	116, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	141, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	170, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	190, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	191, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	192, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	193, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	194, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	195, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	196, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	197, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	198, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	199, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	200, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	201, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	202, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	203, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	204, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	205, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	207, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	208, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	73,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	84,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	187, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	186, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	85,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	86,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	68,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	69,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	70,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	72,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	138, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	209, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	210, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	213, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	160, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	161, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
-	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	162, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	103, // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	182, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	213, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	189, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	214, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 101: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	55,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	213, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	42,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	43,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	44,  // 109: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	45,  // 110: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	46,  // 111: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 112: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 113: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	53,  // 114: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	47,  // 115: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	50,  // 116: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 117: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	41,  // 118: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
-	18,  // 119: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 120: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	55,  // 121: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	51,  // 122: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	213, // 123: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	213, // 124: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	48,  // 125: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	49,  // 126: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 127: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	51,  // 128: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	56,  // 129: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	54,  // 130: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	51,  // 131: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	56,  // 132: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	54,  // 133: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 134: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	51,  // 135: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 136: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	59,  // 137: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	57,  // 138: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
-	38,  // 139: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	58,  // 140: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	215, // 141: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	38,  // 142: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	51,  // 143: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 144: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	55,  // 145: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 146: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	58,  // 147: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	62,  // 148: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	55,  // 149: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 150: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 151: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 152: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	71,  // 153: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 154: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	53,  // 155: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 156: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	41,  // 157: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	165, // 158: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 159: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 160: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	92,  // 161: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 162: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
-	18,  // 163: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 164: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 165: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	78,  // 166: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	80,  // 167: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 168: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	92,  // 169: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 170: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 171: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 172: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 173: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 174: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 175: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 176: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	92,  // 177: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 178: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	91,  // 179: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 180: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 181: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	91,  // 182: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 183: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	213, // 184: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	117, // 185: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	101, // 186: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 187: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	213, // 188: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	102, // 189: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	102, // 190: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	106, // 191: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	108, // 192: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	103, // 193: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	111, // 194: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	111, // 195: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	112, // 196: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	110, // 197: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	110, // 198: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
-	9,   // 199: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	216, // 200: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	111, // 201: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	115, // 202: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	117, // 203: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	119, // 204: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	120, // 205: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	121, // 206: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	123, // 207: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	124, // 208: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	122, // 209: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	117, // 210: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	127, // 211: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	133, // 212: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	133, // 213: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	128, // 214: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	129, // 215: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	130, // 216: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	130, // 217: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	128, // 218: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	133, // 219: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	133, // 220: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	127, // 221: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	131, // 222: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	135, // 223: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	136, // 224: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	137, // 225: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	118, // 226: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	139, // 227: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	96,  // 228: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	140, // 229: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
-	18,  // 230: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	212, // 231: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 232: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	153, // 233: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	150, // 234: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	111, // 235: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	111, // 236: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	148, // 237: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	110, // 238: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	149, // 239: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	152, // 240: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 241: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 242: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 243: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 244: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	156, // 245: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 246: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 247: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	155, // 248: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 249: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	157, // 250: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	158, // 251: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	159, // 252: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	52,  // 253: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	49,  // 254: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 255: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	41,  // 256: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 257: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 258: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 259: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 260: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 261: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	78,  // 262: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 263: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 264: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	91,  // 265: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 266: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	213, // 267: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	163, // 268: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	92,  // 269: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 270: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	213, // 271: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	168, // 272: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	166, // 273: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	112, // 274: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	107, // 275: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	105, // 276: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	104, // 277: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	169, // 278: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 279: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	173, // 280: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	171, // 281: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	172, // 282: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	172, // 283: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	174, // 284: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	171, // 285: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	180, // 286: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	154, // 287: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	176, // 288: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	153, // 289: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	115, // 290: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	118, // 291: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	111, // 292: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	111, // 293: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	112, // 294: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	110, // 295: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	122, // 296: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	165, // 297: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	175, // 298: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	200, // 299: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	179, // 300: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	181, // 301: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	182, // 302: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	213, // 303: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	47,  // 304: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	47,  // 305: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	165, // 306: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 307: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	166, // 308: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	166, // 309: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	172, // 310: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 311: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 312: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	175, // 313: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	177, // 314: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	172, // 315: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 316: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 317: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	188, // 318: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	183, // 319: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	184, // 320: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	166, // 321: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	165, // 322: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	185, // 323: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	172, // 324: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 325: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 326: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	47,  // 327: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	182, // 328: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	175, // 329: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	180, // 330: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	206, // 331: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	175, // 332: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	333, // [333:333] is the sub-list for method output_type
-	333, // [333:333] is the sub-list for method input_type
-	333, // [333:333] is the sub-list for extension type_name
-	333, // [333:333] is the sub-list for extension extendee
-	0,   // [0:333] is the sub-list for field type_name
+	98,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	99,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	100, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	126, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	133, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	76,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
+	101, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	110, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	114, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	147, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	145, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	115, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	143, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	144, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	84,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	91,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	117, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	142, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	171, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	191, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	192, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	193, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	194, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	195, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	196, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	197, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	198, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	199, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	200, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	201, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	202, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	203, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	204, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	205, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	206, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	208, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	209, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	74,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	85,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	188, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	187, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	86,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	87,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	69,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	70,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	71,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	73,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	139, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	210, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	211, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	68,  // 78: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
+	214, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 80: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	161, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	162, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	15,  // 83: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
+	16,  // 84: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	163, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	104, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	183, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 88: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 89: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	214, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 91: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	190, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 93: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 94: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 95: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 96: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 97: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	215, // 98: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 99: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 100: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 101: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 102: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	55,  // 103: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 104: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 105: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	214, // 106: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 107: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	42,  // 108: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	43,  // 109: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	44,  // 110: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	45,  // 111: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	46,  // 112: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 113: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 114: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	53,  // 115: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	47,  // 116: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	50,  // 117: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 118: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	41,  // 119: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
+	18,  // 120: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 121: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	55,  // 122: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	51,  // 123: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	214, // 124: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	214, // 125: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	48,  // 126: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	49,  // 127: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 128: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	51,  // 129: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	56,  // 130: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	54,  // 131: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	51,  // 132: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	56,  // 133: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	54,  // 134: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 135: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	51,  // 136: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 137: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	59,  // 138: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	57,  // 139: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	38,  // 140: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	58,  // 141: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	216, // 142: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	38,  // 143: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	51,  // 144: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 145: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	55,  // 146: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 147: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	58,  // 148: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	62,  // 149: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	55,  // 150: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 151: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 152: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 153: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	72,  // 154: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 155: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	53,  // 156: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 157: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	41,  // 158: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	166, // 159: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 160: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 161: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	93,  // 162: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 163: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
+	18,  // 164: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 165: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 166: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	79,  // 167: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	81,  // 168: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 169: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	93,  // 170: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 171: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 172: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 173: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 174: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 175: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 176: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 177: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	93,  // 178: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 179: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	92,  // 180: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 181: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 182: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	92,  // 183: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 184: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	214, // 185: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	118, // 186: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	102, // 187: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 188: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	214, // 189: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	103, // 190: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	103, // 191: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	107, // 192: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	109, // 193: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	104, // 194: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	112, // 195: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	112, // 196: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	113, // 197: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	111, // 198: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	111, // 199: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
+	9,   // 200: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	217, // 201: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	112, // 202: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	116, // 203: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	118, // 204: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	120, // 205: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	121, // 206: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	122, // 207: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	124, // 208: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	125, // 209: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	123, // 210: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	118, // 211: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	128, // 212: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	134, // 213: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	134, // 214: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	129, // 215: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	130, // 216: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	131, // 217: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	131, // 218: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	129, // 219: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	134, // 220: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	134, // 221: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	128, // 222: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	132, // 223: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	136, // 224: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	137, // 225: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	138, // 226: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	119, // 227: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	140, // 228: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	97,  // 229: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	141, // 230: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
+	18,  // 231: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	213, // 232: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 233: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	154, // 234: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	151, // 235: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	112, // 236: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	112, // 237: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	149, // 238: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	111, // 239: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	150, // 240: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	153, // 241: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 242: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 243: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 244: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 245: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	157, // 246: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 247: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 248: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	156, // 249: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 250: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	158, // 251: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	159, // 252: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	160, // 253: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	52,  // 254: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	49,  // 255: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 256: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	41,  // 257: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 258: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 259: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 260: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 261: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 262: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	79,  // 263: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 264: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 265: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	92,  // 266: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 267: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	214, // 268: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	164, // 269: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	93,  // 270: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 271: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	214, // 272: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	169, // 273: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	167, // 274: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	113, // 275: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	108, // 276: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	106, // 277: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	105, // 278: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	170, // 279: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 280: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	174, // 281: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	172, // 282: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	173, // 283: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	173, // 284: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	175, // 285: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	172, // 286: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	181, // 287: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	155, // 288: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	177, // 289: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	154, // 290: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	116, // 291: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	119, // 292: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	112, // 293: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	112, // 294: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	113, // 295: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	111, // 296: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	123, // 297: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	166, // 298: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	176, // 299: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	201, // 300: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	180, // 301: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	182, // 302: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	183, // 303: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	214, // 304: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	47,  // 305: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	47,  // 306: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	166, // 307: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 308: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	167, // 309: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	167, // 310: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	173, // 311: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 312: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 313: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	176, // 314: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	178, // 315: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	173, // 316: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 317: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 318: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	189, // 319: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	184, // 320: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	185, // 321: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	167, // 322: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	166, // 323: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	186, // 324: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	173, // 325: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 326: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 327: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	47,  // 328: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	183, // 329: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	176, // 330: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	181, // 331: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	207, // 332: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	176, // 333: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	334, // [334:334] is the sub-list for method output_type
+	334, // [334:334] is the sub-list for method input_type
+	334, // [334:334] is the sub-list for extension type_name
+	334, // [334:334] is the sub-list for extension extendee
+	0,   // [0:334] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -19979,6 +20119,7 @@ func file_wire_log_proto_init() {
 		(*Command_SetTrust)(nil),
 		(*Command_BeginErasure)(nil),
 		(*Command_SweepErasure)(nil),
+		(*Command_RenewSession)(nil),
 	}
 	file_wire_log_proto_msgTypes[27].OneofWrappers = []any{
 		(*Write_Client)(nil),
@@ -19987,8 +20128,8 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[97].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[119].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[98].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[120].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -19998,12 +20139,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[121].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[122].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[154].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[155].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -20018,7 +20159,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   200,
+			NumMessages:   201,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -36,7 +36,10 @@ type activation struct {
 	presence      presence
 	records       recentRecords
 	history       historyWait
-	ttlUS         uint64 // the session's TTL in microseconds; 0 if several clients may share the session
+	rules         typeRules
+	ttlUS         uint64 // the session's TTL in microseconds
+	renewAtUS     uint64 // the log time at which listeners may need a restart of the TTL
+	shared        bool   // several clients may be attached at once
 	life          wire.Life
 	secretVersion uint64 // counts the replacements of the session's secret, as of the last rebuild
 	opening       uint64 // a hash that tells this session from earlier and later ones with the same id
@@ -60,7 +63,16 @@ type activation struct {
 	since uint64      // the log time at which the session became active in this epoch
 }
 
-func (a *activation) isShared() bool { return a.ttlUS == 0 }
+func (a *activation) isShared() bool { return a.shared }
+
+// clientTTLUS returns how long a session outlives its client, in microseconds. It returns 0 for a shared session, which
+// other clients may keep alive.
+func (a *activation) clientTTLUS() uint64 {
+	if a.shared {
+		return 0
+	}
+	return a.ttlUS
+}
 
 // isFarAheadOfReplica reports whether the committed changes that the activation keeps in memory, because the local
 // replica has not applied them yet, have reached their limit. No handler may write until the replica catches up.
@@ -103,17 +115,17 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 		stateVersion: row.GetStateVersion(),
 		label:        handler.NewLabel(),
 		closing:      row.GetClosing(),
+		ttlUS:        row.GetTtlUs(),
+		shared:       row.GetShared(),
 		committed: committed{
 			bytes:       int(row.GetStateBytes()),
 			timers:      row.GetTimers(),
 			members:     row.GetMembers(),
 			collections: row.GetCollections(),
 			expulsions:  row.GetExpulsions(),
+			isNew:       row.GetIsNew(),
 		},
 		outbox: outbox{next: row.GetPushNext(), last: row.GetOutbox()},
-	}
-	if !row.GetShared() {
-		a.ttlUS = row.GetTtlUs()
 	}
 	if row.GetPartial() {
 		a.recentKeys = &recentChanges{}
@@ -178,9 +190,12 @@ func (a *activation) applyWrite(w *wire.Write, res *wire.Result) {
 	}
 	if w.GetTimer() != nil || len(w.GetTimers()) > 0 {
 		a.applyTimerChanges(w, res)
+		a.presence.changed = a.presence.changed || a.presence.isHeldByStream
 	}
 	a.applyMemberChanges(w.GetMembers(), res.GetPosition())
 	a.closing = a.closing || w.GetClose()
+	a.isNew = a.isNew && !w.GetHook().GetCreate()
+	a.ttlUS = w.TTLAfter(a.ttlUS)
 	a.expulsions = a.expulsions.After(w.GetExpel())
 	a.records.add(w, res.GetPosition())
 	if from := w.GetNode(); from != nil {

@@ -91,3 +91,5 @@ func (a *testApp) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permis
 }
 
 func (a *testApp) AuthorizeOpen(*handler.View, []byte) (time.Duration, error) { return 0, nil }
+
+func (a *testApp) TypeOf(string) handler.SessionType { return handler.SessionType{} }

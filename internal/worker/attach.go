@@ -215,6 +215,8 @@ func (w *Worker) attachLocally(link Link, f *wire.AttachReq, loc *wire.Location)
 	open := attachOp
 	if att.listens {
 		open = listenOp
+	} else if w.hasJoinHook(f.GetSession()) {
+		att.holdUntilJoined()
 	}
 	w.standbys.disconnectClient(f.GetSession(), att)
 	attached := make(chan bool, 1)
@@ -391,6 +393,7 @@ func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bo
 	valid := s.w.access.isGrantValid(s.id, att.grant)
 	if valid {
 		s.sendAttached(att, false, gap)
+		s.admitIfJoined(att)
 	} else {
 		s.expelClient(att, errCheckAgain)
 	}
@@ -413,17 +416,31 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	if sign := s.w.cfg.SignPass; sign != nil {
 		pass = sign(s.id, att.client, att.grant)
 	}
-	if !att.listens {
+	if !att.listens && !att.isJoining() {
 		s.joinRoom(att)
 	}
 	attached := &wire.Attached{
-		Session: s.id, Epoch: s.act.epoch, Number: att.number, Node: s.w.cfg.Self(),
-		Last: win.last, PushNext: s.act.outbox.next, PushFirst: pastPushes{s}.firstSeqFor(att), TtlUs: s.act.ttlUS, Pivoted: pivoted,
-		FrameLimit: wire.FrameBytesMax, ClusterId: s.w.cfg.ClusterID(), Gap: gap,
-		Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission, Tab: att.tab,
+		Session:     s.id,
+		Epoch:       s.act.epoch,
+		Number:      att.number,
+		Node:        s.w.cfg.Self(),
+		Last:        win.last,
+		PushNext:    s.act.outbox.next,
+		PushFirst:   pastPushes{s}.firstSeqFor(att),
+		TtlUs:       s.act.clientTTLUS(),
+		Pivoted:     pivoted,
+		FrameLimit:  wire.FrameBytesMax,
+		ClusterId:   s.w.cfg.ClusterID(),
+		Gap:         gap,
+		Successor:   successor,
+		SpreadUs:    spreadUS,
+		Pass:        pass,
+		Permission:  att.permission,
+		Tab:         att.tab,
 		StandBySoon: s.w.successors.mayStandBySoon(att),
 		IdentityTag: wire.IdentityTag(att.grant.GetIdentity()),
-		Recovery:    s.act.life.Recovery, LastPush: wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
+		Recovery:    s.act.life.Recovery,
+		LastPush:    wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
 	}
 	if !att.listens && !att.guest {
 		addRetiredStreamToken(attached)

@@ -25,6 +25,9 @@ func (s *session) removeClient(client string) {
 		s.w.access.removeClient(q.att)
 		s.leaveRoom(q.att, ReconnectGrace)
 		s.leaveStreams(q.att)
+		if q.att.listens && len(s.queues) == 0 { // the last listener leaves a whole TTL behind
+			s.w.renewals.noteUseOf(s.id)
+		}
 	}
 }
 

@@ -19,9 +19,11 @@ type committed struct {
 	members     []*wire.Member     // the members whose joins are recorded, sorted by id
 	collections []*wire.Collection // names and sizes, without items; sorted by name
 	expulsions  *wire.Expulsions   // the users whose access handlers have revoked
+	isNew       bool               // the session's type has yet to create the session
 }
 
 func (c *committed) Bytes() int                              { return c.bytes }
+func (c *committed) IsNew() bool                             { return c.isNew }
 func (c *committed) Collections() []*wire.Collection         { return c.collections }
 func (c *committed) Expulsions() *wire.Expulsions            { return c.expulsions }
 func (c *committed) Timers() iter.Seq[*wire.Timer]           { return slices.Values(c.timers) }

@@ -63,7 +63,7 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 		return r.applyTaskReport(tx, payload)
 	case r.origin == handler.FromNode && r.method == wire.ResolveMethod:
 		return w.resolveFailure(tx, payload)
-	case r.origin == handler.FromNode && r.method == wire.AckMethod:
+	case r.origin == handler.FromNode && (r.method == wire.AckMethod || r.method == wire.CreateMethod):
 		return nil, nil
 	default:
 		if _, err := w.checkMethod(r); err != nil {
@@ -76,7 +76,7 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 	call := handler.Call{Origin: r.origin, Method: r.method, Payload: payload, ViaNode: r.external != nil}
 	if e := r.event; e != nil {
 		call.Timer, call.Peer, call.Member, call.Err, call.StateVersion = e.timer, e.peer, e.member, e.err, e.stateVersion
-		call.InApp = e.inApp
+		call.InApp, call.Creates = e.inApp, e.creates
 		if e.stream.closed != nil {
 			call.Stream = &handler.StreamEvent{Hook: handler.StreamClose, Stream: *e.stream.closed}
 		}
@@ -105,6 +105,8 @@ func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
 		return nil, err
 	case m.Kind != handler.MethodRead:
 		return nil, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", r.method)
+	case v.IsNew() && w.canCreate(v.Session()):
+		return nil, handler.ErrNeedsUpgrade
 	}
 	return w.app.Query(v, r.method, r.payload)
 }

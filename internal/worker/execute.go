@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"slices"
 	"sync/atomic"
 
@@ -27,6 +28,10 @@ type batch struct {
 	// refusal, if set, is the error that the batch's calls get instead of a run of their handlers. It is set after the
 	// session's upgrade has failed.
 	refusal *wire.Error
+	// ttlUS, if not 0, is the TTL of the session's type, to which the batch's Writes raise the session's.
+	ttlUS uint64
+	// hasJoinHook is set if users must join the session before their requests run.
+	hasJoinHook bool
 
 	// The following fields are set while the handlers run.
 	state version
@@ -45,8 +50,8 @@ type batch struct {
 	overtime    overtime
 }
 
-// takeNextBatch collects the requests that run next, or returns nil if there are none. A pending upgrade of the
-// session's state comes first. Join and leave hooks come next, so that a client's join precedes its calls. The other
+// takeNextBatch collects the requests that run next, or returns nil if there are none. A pending creation or
+// upgrade of the session comes first. Join and leave hooks come next, so that a client's join precedes its calls. The other
 // sources of work take turns. s.mu is held.
 func (s *session) takeNextBatch() *batch {
 	if s.act == nil {
@@ -59,6 +64,9 @@ func (s *session) takeNextBatch() *batch {
 	}
 	b, sources := &batch{s: s, act: s.act}, s.w.sources
 	s.upgrade.forgetIfAppsChanged(s)
+	if s.act.isNew && s.w.canCreate(s.id) {
+		s.upgrade.request(s)
+	}
 	if s.upgrade.isNeeded(s) {
 		s.upgrade.offer(b)
 	} else {
@@ -73,6 +81,8 @@ func (s *session) takeNextBatch() *batch {
 		s.deactivateIfIdle()
 		return nil
 	}
+	b.ttlUS = s.longerTTL()
+	b.hasJoinHook = s.rules().hasJoinHook
 	return b
 }
 
@@ -152,6 +162,7 @@ func (b *batch) runHandlers() {
 // It also records in the Write which state the handler saw, because the log must refuse the Write on any other state.
 func (b *batch) addWrite(r *request, w *wire.Write) {
 	w.Session, w.Epoch, w.Owner = b.s.id, b.act.epoch, b.act.owner
+	w.TtlUs = cmp.Or(w.TtlUs, b.ttlUS)
 	if w.Origin == nil {
 		w.Origin = &wire.Write_Hook{Hook: &wire.HookOrigin{}}
 	}

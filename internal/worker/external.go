@@ -14,6 +14,9 @@ type externalCall struct {
 	caller *wire.ExternalCaller
 	keyed  *wire.KeyedCall // nil without an idempotency key
 	shed   *wire.Error     // the call's reply, if it was refused in an overload; see Worker.shedCalls
+	// awaitsJoin is set while the call waits for the join hook of its user. joinRefusal is set if that hook has refused.
+	awaitsJoin  bool
+	joinRefusal *wire.Error
 
 	// The following fields describe the request's latest run.
 	admitted bool // the caller has access to the session
@@ -86,7 +89,7 @@ func (a *access) checkAPIToken(hash []byte) *wire.Error {
 
 // prepareExternalCall checks the access and the idempotency key of a call from outside the cluster, such as an HTTP
 // call. It sets r.outcome, so that the handler does not run, if the caller has no access, if the call was shed, if
-// the key already has a recorded reply, or if the key is refused. It does nothing for other requests.
+// the key already has a recorded reply, or if the key or the join is refused. It does nothing for other requests.
 func (b *batch) prepareExternalCall(r *request) {
 	x := r.external
 	if x == nil {
@@ -102,9 +105,18 @@ func (b *batch) prepareExternalCall(r *request) {
 		r.outcome = &wire.Reply{Seq: r.seq, Code: x.shed.Code, Message: x.shed.Message}
 		return
 	}
-	if x.keyed == nil {
-		return
+	if x.keyed != nil {
+		b.checkKey(r)
 	}
+	if refusal := b.joinRefusalOf(r); r.outcome == nil && refusal != nil {
+		r.outcome = &wire.Reply{Seq: r.seq, Code: refusal.Code, Message: refusal.Message}
+		x.isNew = false // a repeat may find a free seat
+	}
+}
+
+// checkKey looks up the idempotency key of a call from outside the cluster. It sets r.outcome unless the key is new.
+func (b *batch) checkKey(r *request) {
+	x := r.external
 	switch first, code := b.lookUpKey(x.keyed); {
 	case code != wire.Code_OK:
 		r.outcome = &wire.Reply{Seq: r.seq, Code: code, Message: refusalMessage(code)}
@@ -138,14 +150,12 @@ func (x *externalCall) adjustFence(f *handler.Fence, act *activation) {
 	}
 }
 
-// completeOrigin adds two instructions for the store to the Write of a call from outside the cluster: restart the
-// session's TTL if the caller had access, and record the reply under the idempotency key if the key is new and the
-// outcome is final.
+// completeOrigin makes the Write of a call from outside the cluster record its reply under the idempotency key, if the key
+// is new and the outcome is final.
 func (x *externalCall) completeOrigin(from *wire.NodeOrigin, reply *wire.Reply) {
 	if x == nil {
 		return
 	}
-	from.Renew = x.admitted
 	if x.isNew && !from.GetRefused() && isFinalOutcome(reply.GetCode()) {
 		from.Record = x.keyed
 	}

@@ -43,12 +43,13 @@ func (run *handlerRun) Protect(first bool) error {
 // and the context.
 func (run *handlerRun) handlerRequest() handler.Request {
 	return handler.Request{
-		Fence:    run.fence,
-		IsStored: run.req.origin.IsStored(),
-		Internal: run.req.internal,
-		Tab:      run.req.tab,
-		User:     run.req.user(),
-		Caller:   run,
+		Fence:     run.fence,
+		IsStored:  run.req.origin.IsStored(),
+		IsUpgrade: run.req.origin == handler.FromUpgrade,
+		Internal:  run.req.internal,
+		Tab:       run.req.tab,
+		User:      run.req.user(),
+		Caller:    run,
 	}
 }
 
@@ -71,6 +72,8 @@ func (b *batch) invokeHandler(r *request, client, identity string) (w *wire.Writ
 		w = r.failWith(b.refusal)
 	case b.over.IsClosing():
 		w = r.failWith(wire.Errorf(wire.Code_SESSION_CLOSED, "an earlier call has closed the session"))
+	case b.awaitsJoin(r):
+		err = handler.ErrAwaitsJoin
 	default:
 		w, err = run.runGuardedHandler()
 	}

@@ -118,6 +118,11 @@ func (h loginHooks) Authorize(ctx context.Context, session string, user login.Us
 	if row.GetStateVersion() > h.w.stateVersion {
 		return a, wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot read the session's state version: try another node")
 	}
+	if row.GetIsNew() && h.w.canCreate(session) { // the hook must see what the creation stores
+		replica.close()
+		_, err := h.w.cfg.Call(ctx, session, wire.CreateMethod, nil)
+		return a, cmp.Or(err, handler.ErrUpgraded)
+	}
 	replica.session.AddWork(row)
 	a = login.Answer{
 		Login:      &wire.Login{Expulsions: row.GetExpulsions().GetCount(), Recovery: row.GetRecovery()},

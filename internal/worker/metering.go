@@ -45,7 +45,7 @@ func (r *request) ownMeterName() (meter.Kind, string) {
 // Metrics need this, because callers could otherwise create any number of labels.
 func isKnownMethod(r *request) bool {
 	switch r.method {
-	case wire.PushMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
+	case wire.PushMethod, wire.CreateMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
 		return true
 	}
 	return r.origin >= handler.FromAlarm && r.origin != handler.FromStream || r.hasHandler()
@@ -65,7 +65,8 @@ func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error
 		run.batch.recordCutOff(wire.Code_SHUTTING_DOWN) // the handler returned before its session was deactivated
 	}
 	run.batch.current.Store(nil)
-	if _, notRun := err.(handler.NotRunError); notRun || r.method == wire.AckMethod || r.method == wire.TaskReportMethod {
+	if _, notRun := err.(handler.NotRunError); notRun || r.method == wire.AckMethod || r.method == wire.TaskReportMethod ||
+		r.method == wire.CreateMethod {
 		return
 	}
 	code := wire.Code_OK

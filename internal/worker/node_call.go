@@ -148,6 +148,9 @@ func (nodeSource) offer(b *batch) {
 			continue
 		}
 		for _, r := range l.pending() {
+			if r.external != nil && r.external.awaitsJoin {
+				break
+			}
 			r.work, r.lane, r.policy = l, l, &nodePolicy
 			if r.resent {
 				r.policy = &resentPolicy
@@ -172,14 +175,27 @@ func (l *callList) run(b *batch, r *request) (*wire.Write, error) {
 		return nil, err
 	}
 	from := &wire.NodeOrigin{Caller: l.caller, Seq: r.seq, Ack: r.ack, Report: r.report, Refused: r.refusal != nil}
+	from.Renew = r.isUse()
 	r.external.completeOrigin(from, w.GetReply())
 	w.Origin = &wire.Write_Node{Node: from}
 	b.listBytes += replySize(w.GetReply())
 	return w, nil
 }
 
+// isUse reports whether a node's call restarts the session's TTL. The call of a caller without access does not, and
+// neither does the work of nodes and operators.
+func (r *request) isUse() bool {
+	if r.external != nil {
+		return r.external.admitted
+	}
+	return r.method != wire.AckMethod && r.method != wire.CreateMethod && r.method != wire.ResolveMethod
+}
+
 func (l *callList) finish(b *batch, r *request, res *wire.Result, err error) {
 	b.s.w.counters.countKeyOutcome(r, res, err)
+	if b.hasJoinHook && r.origin == handler.FromClient && r.external.admitted {
+		b.act.holdCaller(handler.MemberOfTab(r.tab), b.s.w.cfg.Clock.Now())
+	}
 	if l.ended || l.pending()[0] != r {
 		return
 	}

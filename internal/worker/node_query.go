@@ -21,8 +21,8 @@ type nodeQuery struct {
 	sum    store.Summary
 	client string
 	req    *request
-	// needsUpgrade is set for the second run of a query whose first run found that an app must convert the session's
-	// state to a newer version.
+	// needsUpgrade is set for the second run of a query whose first run found that the session must be created, or
+	// that an app must convert its state to a newer version.
 	needsUpgrade bool
 }
 
@@ -113,7 +113,7 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 	// tryBind reports false, and does nothing, if the replica is ahead of the activation.
 	tryBind := func(s *session) bool {
 		if q.needsUpgrade && s.act != nil {
-			s.upgrade.requestForApps(s)
+			s.upgrade.request(s)
 			s.wakeActor()
 		}
 		if s.service() == serviceServing && !s.upgrade.isPending(s) {
@@ -173,6 +173,9 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 	if x := q.req.external; x != nil {
 		x.adjustFence(&rd.run.fence, rd.act)
 		rd.refusal = cmp.Or(q.w.access.checkExternalCaller(q.sum.ID, rd.act, q.req, wire.Permission_PERMISSION_LISTEN), rd.refusal)
+	}
+	if rd.refusal == nil && !q.req.isNodesRead() { // an operator's inspection is no use
+		q.w.renewals.noteUse(q.sum)
 	}
 	began := q.w.cfg.Clock.Now()
 	payload, err := rd.runHandler()

@@ -85,6 +85,7 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 			Fresh:    true,
 			Guest:    f.GetGuest(),
 			Tab:      f.GetTab(),
+			Listen:   f.GetListen(),
 			Grant:    grant,
 		}
 		grant.FirstEpoch, grant.SecretVersion = row.GetFirstEpoch(), row.GetSecretVersion()

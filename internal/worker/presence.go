@@ -15,8 +15,8 @@ import (
 // member, whatever crashes. An earlier commit marks the hook as pending, so that all runs of the hook have one cause.
 // A session with members is activated by every new owner, and does not expire before their leave hooks have run.
 //
-// A member whose join hook has failed stays in the record as joining, without a cause. Handlers do not see it as a member, and it
-// gets no leave hook.
+// A join hook that fails refuses its member; see join.go. Release 0.3 has kept such a member in the record as joining, without
+// a cause. That record counts as absent.
 //
 // An app's hooks are known only while it is connected. While it is away the record stays as it is, and when it returns, or a
 // deploy adds or drops the hooks, the owner compares again.
@@ -58,6 +58,10 @@ type presence struct {
 	// value is the deadline for that, on the worker's clock. The map is nil until the activation first looks for due
 	// hooks.
 	missing map[handler.Member]time.Duration
+	// callers holds the members that have called without an attachment, with the time until which that keeps them members.
+	callers map[handler.Member]time.Duration
+	// isHeldByStream is set if some member stays only because it has an open stream.
+	isHeldByStream bool
 }
 
 // invalidate notes that a client has attached or detached, so that the actor checks whether a join or leave hook is
@@ -102,7 +106,7 @@ type presenceLane struct{ mayWait bool }
 
 func (presenceSource) hasWork(s *session) bool {
 	p := &s.act.presence
-	return p.changed || len(p.missing) > 0
+	return p.changed || len(p.missing)+len(p.callers) > 0
 }
 
 func (src presenceSource) offer(b *batch) {
@@ -113,12 +117,15 @@ func (src presenceSource) offer(b *batch) {
 	if !src.hasWork(s) {
 		return
 	}
+	if p.changed {
+		s.admitJoiners()
+	}
 	var attached []handler.Member
 	apps := s.w.app.AppHooks(s.id)
 	if apps.Away || s.w.app.TracksMembers(s.id) { // otherwise an earlier build may have left members, which leave
 		attached = b.act.cachedMembers()
 	} else if len(b.act.members) == 0 {
-		p.changed, p.missing = false, nil
+		p.changed, p.missing, p.callers = false, nil, nil
 		return
 	}
 	s.updateMissingMembers(attached)
@@ -148,7 +155,7 @@ func (src presenceSource) offer(b *batch) {
 			paused = true
 		}
 	}
-	changes := p.markPendingHooks(&b.act.committed, attached)
+	changes := p.markPendingHooks(&b.act.committed, s.withJoiningCallers(attached))
 	p.changed = paused || len(changes) > 0
 	if len(changes) > 0 {
 		b.add(&request{
@@ -158,7 +165,7 @@ func (src presenceSource) offer(b *batch) {
 	}
 }
 
-// updateMissingMembers stops waiting for the disconnected members that have reconnected, or whose time to reconnect is
+// updateMissingMembers stops waiting for the members without a connection that have got one, or whose time is
 // over, and sets the actor's timer for the others. Its first call gives all recorded members ReturnGrace to reach this
 // owner. s.mu is held.
 func (s *session) updateMissingMembers(attached []handler.Member) {
@@ -169,32 +176,38 @@ func (s *session) updateMissingMembers(attached []handler.Member) {
 			p.missing[handler.MemberOf(m)] = now + ReturnGrace
 		}
 	}
-	for m, until := range p.missing {
-		switch {
-		case now >= until:
-			delete(p.missing, m)
-			p.changed = true
-		case p.changed && slices.Contains(attached, m):
-			delete(p.missing, m)
-		default:
-			s.wakeAfter(until - now)
+	for _, awaited := range [...]map[handler.Member]time.Duration{p.missing, p.callers} {
+		for m, until := range awaited {
+			switch {
+			case now >= until:
+				delete(awaited, m)
+				p.changed = true
+			case p.changed && slices.Contains(attached, m):
+				delete(awaited, m)
+			default:
+				s.wakeAfter(until - now)
+			}
 		}
 	}
 }
 
 // markPendingHooks compares a session's recorded members with its attached members, and returns the changes that mark a
 // join or leave hook as pending for each difference. Each change has a random number from which the hook's idempotency
-// key derives. A member whose join hook has failed is removed without a leave hook.
+// key derives. A member stays without an attachment while it is awaited, or has an open stream.
 func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member) (changes []*wire.MemberChange) {
 	mark := func(m handler.Member, joining bool) {
 		member := &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}
 		changes = append(changes, &wire.MemberChange{Member: member})
 	}
+	p.isHeldByStream = false
 	for _, e := range recorded.members {
 		switch m := handler.MemberOf(e); {
-		case e.Cause != 0 || slices.Contains(attached, m) || p.missing[m] != 0:
+		case e.Cause != 0:
 		case e.Joining:
 			changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID}, Delete: true})
+		case slices.Contains(attached, m) || p.missing[m] != 0 || p.callers[m] != 0:
+		case recorded.hasOpenStream(m):
+			p.isHeldByStream = true
 		default:
 			mark(m, false)
 		}
@@ -205,6 +218,14 @@ func (p *presence) markPendingHooks(recorded *committed, attached []handler.Memb
 		}
 	}
 	return changes
+}
+
+// hasOpenStream reports whether a tab of the member has a stream that is not closed.
+func (c *committed) hasOpenStream(m handler.Member) bool {
+	return slices.ContainsFunc(c.timers, func(t *wire.Timer) bool {
+		stream := t.GetState().GetStream()
+		return stream != nil && stream.GetEnd() == nil && stream.Client().MemberID() == m.ID
+	})
 }
 
 // newHookRequest returns the request that runs a member's pending join or leave hook.
@@ -239,22 +260,29 @@ func (c memberChanges) run(b *batch, r *request) (*wire.Write, error) {
 	}
 	w.Members = c
 	if r.origin == handler.FromJoin && r.outcome == nil && w.GetReply().GetCode() != wire.Code_OK {
-		w.Members = memberChanges{{Member: &wire.Member{Id: r.event.member.ID, Identity: r.event.member.Identity, Joining: true}}}
+		w.Members = memberChanges{{Member: &wire.Member{Id: r.event.member.ID}, Delete: true}}
 	}
 	return w, nil
 }
 
 func (memberChanges) finish(b *batch, r *request, _ *wire.Result, err error) {
-	w := b.s.w
-	if err == nil && r.reply.GetCode() != wire.Code_OK {
-		w.counters.add(HookFailed)
-		w.cfg.Logger.Error(
-			"a hook failed",
-			"hook", r.method,
-			"session", b.s.id,
-			"member", r.event.member.ID,
-			"code", r.reply.GetCode().Label(),
-			"err", r.reply.GetMessage(),
-		)
+	w, code := b.s.w, r.reply.GetCode()
+	if err != nil || code == wire.Code_OK {
+		return
 	}
+	if r.origin == handler.FromJoin {
+		b.s.refuseMember(r.event.member, r.reply)
+		if code == wire.Code_APPLICATION_ERROR {
+			return
+		}
+	}
+	w.counters.add(HookFailed)
+	w.cfg.Logger.Error(
+		"a hook failed",
+		"hook", r.method,
+		"session", b.s.id,
+		"member", r.event.member.ID,
+		"code", code.Label(),
+		"err", r.reply.GetMessage(),
+	)
 }

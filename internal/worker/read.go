@@ -217,7 +217,7 @@ func (rd *read) askToRetry(why *wire.Error) {
 func (rd *read) runAfterUpgrade() {
 	s := rd.s
 	s.mu.Lock()
-	s.upgrade.requestForApps(s)
+	s.upgrade.request(s)
 	s.wakeActor()
 	s.mu.Unlock()
 	rd.askToRetry(errRetry)

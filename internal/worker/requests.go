@@ -36,7 +36,7 @@ func (s *session) handleFrame(att *attachment, f *wire.ClientFrame) bool {
 		s.mu.Unlock()
 		return false
 	}
-	if isAboutSignals(f) {
+	if isAboutSignals(f) && !att.isJoining() {
 		peer := s.peerOf(att)
 		s.mu.Unlock()
 		passToRoom(peer, f)
@@ -91,7 +91,7 @@ func (s *session) dispatchFrame(q *queue, f *wire.ClientFrame) *read {
 	case *wire.ClientFrame_Detach:
 		s.enqueueLeave(q, detachOp(q.att, true))
 	case *wire.ClientFrame_Signal, *wire.ClientFrame_SignalsWanted:
-		// It was sent on a warm stream before the pivot, and is dropped.
+		// It was sent on a warm stream before the pivot, or by a client that has yet to join, and is dropped.
 	case *wire.ClientFrame_Confirm:
 		// The client confirms that it has switched to this node. No action is needed.
 	default:

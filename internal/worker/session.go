@@ -167,6 +167,7 @@ type attachment struct {
 	// guest is set for a client, such as a web page, that only sends requests on this stream and gets no pushes on it.
 	guest bool
 	tab   string     // names the browser tab or client handle that has this stream; see wire.TabID
+	gate  *joinGate  // wraps the client's link if the session has a join hook, and is otherwise nil
 	peer  *room.Peer // the client's handle for signals and presence; nil until it has joined the room
 	// grant is the result of the client's authorization, and permission is
 	// derived from it for this session. Both are constant once the client is
@@ -281,6 +282,7 @@ type request struct {
 // call. They are copied into handler.Call.
 type event struct {
 	stateVersion uint32 // the version from which an upgrade hook converts the state
+	creates      bool   // the hook for new sessions runs instead of the upgrade hook
 	timer        *wire.TimerID
 	peer         string // the other session of a message, or the key of a task
 	member       handler.Member
@@ -591,7 +593,7 @@ func (s *session) replaceActivation(res *wire.Result) {
 	act.guard, act.since = s.guardFor(res.GetRow()), s.w.cfg.LogTime()
 	if s.act != nil && s.act.epoch == act.epoch {
 		first, act.since = s.act.first, s.act.since
-		act.presence.missing = s.act.presence.missing
+		act.presence.missing, act.presence.callers = s.act.presence.missing, s.act.presence.callers
 	} else {
 		s.dismissListeners()
 		s.closeRoom(wire.Code_MOVED)

@@ -126,7 +126,9 @@ func (b *batch) handleRunError(r *request, err error) {
 	case !ok:
 		b.fail(r, err)
 	case err == handler.ErrNeedsUpgrade:
-		b.s.upgrade.requestForApps(b.s)
+		b.s.upgrade.request(b.s)
+	case err == handler.ErrAwaitsJoin:
+		b.s.postponeUntilJoined(r)
 	case r.policy.reportsNotRun, r.policy.hasCaller && wire.CodeOf(notRun.Err) == wire.Code_NO_APP: // the caller should learn why it waits
 		b.fail(r, notRun.Err)
 	default:

@@ -7,7 +7,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire/topic"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/streams"
-	"github.com/baton-cluster/baton/store"
 )
 
 // streamEvent holds the inputs of a stream's hook. One of its fields is set.
@@ -60,12 +59,6 @@ func (w *Worker) runStreamHook(tx *handler.Tx, r *request, payload []byte) ([]by
 		return nil, nil // only a handler can tell that the answer is complete
 	}
 	return nil, err
-}
-
-// featureLevel returns the cluster's level, as this node knows it.
-func (w *Worker) featureLevel() (level uint32) {
-	w.cfg.View(func(st *store.Reader) { level = st.FeatureLevel() })
-	return level
 }
 
 // openStream adds a stream's record, runs its open hook, and returns its id.

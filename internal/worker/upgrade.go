@@ -13,7 +13,8 @@ import (
 // handler or query runs. If the hook fails, calls and queries get UPGRADE_FAILED, all other work
 // waits, and the hook is retried.
 //
-// The sessions of apps use the same steps, but begin them when a handler returns handler.ErrNeedsUpgrade.
+// The sessions of apps use the same steps, but begin them when a handler returns handler.ErrNeedsUpgrade. So does the
+// creation of a new session, which is its first upgrade; see session_type.go.
 
 // upgradePolicy is the retry policy for the hook that upgrades a session's state. A refused upgrade is retried with a
 // backoff. The refusal is never committed as a reply, because any Write of this hook raises the session's state
@@ -24,22 +25,22 @@ var upgradePolicy = policy{comesFirst: true, pauseMin: workRetry, pauseMax: work
 // the upgrade hook for the actor, and is the key of that hook's backoff. The session's mutex guards it.
 type upgrade struct {
 	failure *wire.Error // why the last attempt to upgrade failed, or nil
-	// forApps is set after an app has reported that it must upgrade the session's state. It counts only while
-	// Hooks.AppsVersion equals appsVersion, that is, until an app connects or leaves.
-	forApps     bool
+	// isRequested is set if the session must be created, or if an app has reported that it must upgrade the session's state.
+	// It counts only while Hooks.AppsVersion equals appsVersion, that is, until an app connects or leaves.
+	isRequested bool
 	appsVersion uint64
 }
 
 // isNeeded reports whether the session is active with state of an older version.
 func (u *upgrade) isNeeded(s *session) bool {
-	return s.act != nil && (s.act.stateVersion < s.w.stateVersion || u.forApps && u.appsVersion == s.w.app.Hooks().AppsVersion)
+	return s.act != nil && (s.act.stateVersion < s.w.stateVersion || u.isRequested && u.appsVersion == s.w.app.Hooks().AppsVersion)
 }
 
-// requestForApps makes the actor run an app's upgrade of the session's state before any other handler. It does nothing
-// if an upgrade is already due. s.mu is held.
-func (u *upgrade) requestForApps(s *session) {
+// request makes the actor create the session, or run an app's upgrade of its state, before any other handler. It does
+// nothing if an upgrade is already due. s.mu is held.
+func (u *upgrade) request(s *session) {
 	if !u.isNeeded(s) {
-		*u = upgrade{forApps: true, appsVersion: s.w.app.Hooks().AppsVersion}
+		*u = upgrade{isRequested: true, appsVersion: s.w.app.Hooks().AppsVersion}
 		delete(s.retries, u)
 	}
 }
@@ -47,7 +48,7 @@ func (u *upgrade) requestForApps(s *session) {
 // forgetIfAppsChanged drops an app's request to upgrade the session's state if the set of connected apps has changed
 // since, and starts the queries that waited for the upgrade. s.mu is held.
 func (u *upgrade) forgetIfAppsChanged(s *session) {
-	if u.forApps && !u.isNeeded(s) {
+	if u.isRequested && !u.isNeeded(s) {
 		*u = upgrade{}
 		s.recheckQueues()
 	}
@@ -80,8 +81,19 @@ func (u *upgrade) offer(b *batch) {
 		again:  true,
 		event:  &event{stateVersion: b.act.stateVersion},
 	}
-	r.event.inApp = b.act.stateVersion >= w.stateVersion
-	if !r.event.inApp && !w.app.Hooks().Upgrade {
+	hasHook := true
+	switch t := w.app.TypeOf(b.s.id); {
+	case b.act.stateVersion < w.stateVersion:
+		hasHook = w.app.Hooks().Upgrade
+	case b.act.isNew && t.IsKnown:
+		r.method, r.seq = "OnCreate", 1
+		r.event.creates, r.event.inApp = true, t.OfApp
+		hasHook = t.OnCreate
+	default:
+		r.event.inApp = true
+		hasHook = w.app.Hooks().Apps // a query may ask for a creation that has just taken effect
+	}
+	if !hasHook {
 		r.outcome = &wire.Reply{}
 	}
 	if b.add(r) || u.failure == nil {
@@ -95,11 +107,21 @@ func (u *upgrade) offer(b *batch) {
 }
 
 func (u *upgrade) run(b *batch, r *request) (*wire.Write, error) {
-	w, err := b.invokeHandler(r, fmt.Sprintf("upgrade %016x", b.act.opening), b.act.opener)
+	cause := "upgrade"
+	if r.event.creates {
+		cause = "create"
+	}
+	w, err := b.invokeHandler(r, fmt.Sprintf("%s %016x", cause, b.act.opening), b.act.opener)
 	if err = cmp.Or(err, handler.ReplyError(w.GetReply())); err != nil {
 		return nil, err
 	}
-	w.Origin = &wire.Write_Hook{Hook: &wire.HookOrigin{Upgrade: true}}
+	hook := &wire.HookOrigin{Upgrade: true, Create: r.event.creates, ShortenTtl: w.GetTtlUs() != 0}
+	if r.event.creates {
+		w.TtlUs = b.s.w.app.TypeOf(b.s.id).TTLUS()
+		// A session may have been used for long before any app had its type.
+		hook.ShortenTtl = b.state.Bytes() == 0 && len(b.state.Collections()) == 0
+	}
+	w.Origin = &wire.Write_Hook{Hook: hook}
 	return w, nil
 }
 
@@ -111,6 +133,7 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 	if err == nil {
 		*u = upgrade{}
 		b.act.stateVersion = s.w.stateVersion
+		b.act.rules, b.act.renewAtUS = typeRules{}, 0 // the TTL may be shorter now
 		return
 	}
 	s.w.unupgraded.Add(s.id)
@@ -122,6 +145,12 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 			refusalMessage(wire.Code_BUDGET_EXCEEDED),
 		)
 		s.w.cfg.Logger.Error("there is no room to upgrade a session; its handlers do not run until there is", "session", s.id)
+	case r.event.creates:
+		u.failure = wire.Errorf(
+			wire.Code_UPGRADE_FAILED,
+			"the onCreate of the session's type has failed: see the logs of app and node, and call again later",
+		)
+		s.w.cfg.Logger.Error("the onCreate of a session failed; its handlers do not run until it succeeds", "session", s.id, "err", err)
 	case r.event.inApp:
 		u.failure = wire.Errorf(
 			wire.Code_UPGRADE_FAILED,
@@ -149,6 +178,9 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 	}
 	s.w.counters.add(HookFailed)
 	s.keepActive() // so that the next call finds the failure and its pause
+	if s.act != nil {
+		s.admitJoiners()
+	}
 }
 
 // FailedUpgrades returns examples of the active sessions whose upgrade has failed, and is still due.

@@ -66,7 +66,7 @@ func (u *wakeups) poll(every time.Duration) {
 			u.deactivateIdleSessions()
 			if version := w.app.Hooks().AppsVersion; version != appsVersion {
 				appsVersion = version
-				u.wakeSessionsWithMembers()
+				u.wakeSessionsForHooks()
 			}
 		}
 		if w.Incarnation() == 0 || w.Stalled() {
@@ -108,12 +108,12 @@ func (u *wakeups) deactivateIdleSessions() {
 	}
 }
 
-// wakeSessionsWithMembers wakes the actor of each active session that has members, after an app has connected or left.
-// The join and leave hooks may have changed, so some may be due now.
-func (u *wakeups) wakeSessionsWithMembers() {
+// wakeSessionsForHooks wakes the actor of each active session that has members or is new, after an app has connected or
+// left. The hooks may have changed, so some may be due now.
+func (u *wakeups) wakeSessionsForHooks() {
 	for _, s := range u.w.allSessions() {
 		s.mu.Lock()
-		if s.act != nil && len(s.act.numbers)+len(s.act.members) > 0 {
+		if s.act != nil && (len(s.act.numbers)+len(s.act.members) > 0 || s.act.isNew) {
 			s.wakeActor()
 		}
 		s.mu.Unlock()
@@ -194,8 +194,10 @@ func (s *session) deactivateIfIdle() {
 		s.removeClient(name)
 	}
 	working := len(s.calls) > 0 || len(s.act.members) > 0 || s.act.closing || s.inbox.pending || s.isHosted() ||
-		!s.streams.IsEmpty() || s.w.cfg.Clock.Now() < s.activeUntil
-	if listeners := len(s.queues); listeners == 0 && !working && !s.hasAlarmDueSoon() && !s.w.isAfterDelay() {
+		!s.streams.IsEmpty() || s.w.cfg.Clock.Now() < s.activeUntil || s.awaitsAppToCreate()
+	if listeners := len(s.queues); listeners > 0 {
+		s.renewForListeners()
+	} else if !working && !s.hasAlarmDueSoon() && !s.w.isAfterDelay() {
 		s.deactivate(wire.Code_NOT_ATTACHED, why)
 		return
 	}

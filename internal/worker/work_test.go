@@ -120,12 +120,17 @@ func (w *workWorld) sendWorkFromNode() <-chan *wire.CallResp {
 }
 
 func (w *workWorld) attach() {
+	w.askToAttach()
+	w.client.attached()
+}
+
+// askToAttach does not wait for the answer, which follows the join hook.
+func (w *workWorld) askToAttach() {
 	isNew := w.client == nil
 	if isNew {
 		w.client = w.newClient("s", w.secret)
 	}
 	w.client.attach(w.owner, isNew)
-	w.client.attached()
 }
 
 func (w *workWorld) sendWorkFromClient() {
@@ -181,7 +186,7 @@ var workOrigins = map[string]struct {
 	},
 	"timer":      {begin: func(w *workWorld) { w.call("alarm", "") }},
 	"message":    {begin: func(w *workWorld) { w.call("send", "") }},
-	"join":       {hooks: handler.Hooks{Join: true}, begin: (*workWorld).attach, givesUp: true},
+	"join":       {hooks: handler.Hooks{Join: true}, begin: (*workWorld).askToAttach, givesUp: true},
 	"upgrade":    {hooks: handler.Hooks{Upgrade: true, StateVersion: 1}, begin: func(w *workWorld) { w.call(wire.AckMethod, "") }},
 	"new source": {begin: func(w *workWorld) { w.call("put", "todo=1") }},
 }
@@ -294,7 +299,7 @@ func TestCallWaitsForOverloadedJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorkWorld(t, handler.Hooks{Join: true})
 		writes := w.log.Hold(changesN)
-		w.attach()
+		w.askToAttach()
 		join := writes.Next(t)
 		writes.Lift()
 		seq := w.client.write("incr", "n")

@@ -115,6 +115,9 @@ type Config struct {
 	// Meter, if set, records metrics: the runs of handlers, and how long clients were without service in moves and
 	// failovers.
 	Meter *meter.Meter
+	// Call runs a method on a session of any owner, as backend.Caller does. It is required if logins may reach sessions
+	// that have a type.
+	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 	// Cells finds and opens sessions in other cells. It is required if the cluster may have several cells.
 	Cells locate.Cells
 	// Logins asks another node to authorize a user who has no session secret. It is required if the cluster may have
@@ -227,6 +230,7 @@ type Worker struct {
 	live        *live.Table
 	rooms       room.Config
 	wakeups     wakeups
+	renewals    renewals
 	counters    counters
 	changed     *broadcast // wakes the goroutines that wait for the local replica to advance
 	stallBegan  *broadcast // wakes the goroutines that wait for an Attach when the log stops answering
@@ -262,6 +266,7 @@ func New(cfg Config) *Worker {
 	}
 	w.app.FeatureLevel = w.featureLevel
 	w.ctx, w.cancel = context.WithCancel(context.Background())
+	w.renewals.w = w
 	w.shedder = newShedder(w.app, cfg.Clock.Now, cfg.Logger)
 	w.stateVersion = cfg.App.Hooks().StateVersion
 	w.numbers.Store(attachmentFirst)
@@ -275,6 +280,7 @@ func New(cfg Config) *Worker {
 		CatchUp:      cfg.CatchUp,
 		Leader:       cfg.Leader,
 		Unused:       cfg.Unused,
+		ApplyType:    w.applyType,
 		Propose:      w.proposeAndWait,
 		AwaitApplied: w.awaitReplica,
 		Assign:       cfg.Peers.Assign,
@@ -395,6 +401,9 @@ func (w *Worker) Observe(events []store.Event) {
 			w.deactivateIfEpochOver(e.Session)
 			w.standbys.followSessionFailover(e.Session)
 			w.wakeups.wakeForMessages(e.Session)
+			if e.Worker == w.cfg.ID {
+				w.wakeups.wakeForCreation(e.Session)
+			}
 		case store.EventMessageDropped:
 			w.reportDroppedMessage(e)
 		case store.EventMessage:

@@ -46,6 +46,8 @@ type Summary struct {
 	Valid bool
 	// Asleep is true if the session has been idle and has given up its owner. Owner is empty then.
 	Asleep bool
+	// IsNew is true while the session's type has yet to create the session.
+	IsNew bool
 }
 
 func (r *Reader) summary(s *Session) Summary {
@@ -54,6 +56,7 @@ func (r *Reader) summary(s *Session) Summary {
 		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), KeptFailures: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
 		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(), ColdBytes: uint64(s.coldBytes()),
+		IsNew: s.IsNew,
 	}
 }
 
@@ -138,6 +141,7 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 		Change:         s.Change,
 		ExpiresUs:      s.ExpiresUS,
 		Closing:        s.Closing,
+		IsNew:          s.IsNew,
 		AttachHigh:     s.AttachHigh,
 		Suspects:       s.Suspects,
 		SuspectsNumber: s.SuspectsNumber,

@@ -101,6 +101,8 @@ type Session struct {
 	// roused is set if a message has arrived while the session sleeps, so that the leader must give it an owner (D6).
 	roused  bool
 	Closing bool // a handler has closed the session
+	// IsNew is set while the session's type has yet to create the session; see wire.SessionRow.
+	IsNew bool
 
 	// Expulsions is nil until a handler has expelled a user. It is replaced, never modified.
 	Expulsions *wire.Expulsions
@@ -163,7 +165,7 @@ func (s *Session) code(c *table.Coder) {
 	c.Bool(&s.Shared)
 	c.Bool(&s.Disposable)
 	c.Bool(&s.Closing)
-	c.Flags(&s.roused, &s.spansRestore)
+	c.Flags(&s.roused, &s.spansRestore, &s.IsNew)
 	table.List(c, &s.Windows, (*Window).code)
 	table.List(c, &s.Attachments, func(a *Attachment, c *table.Coder) {
 		c.Uint(&a.Number)

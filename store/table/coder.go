@@ -101,19 +101,19 @@ func (c *Coder) Bool(p *bool) {
 	}
 }
 
-// Flags encodes or decodes two booleans as one number. While second is false, the encoding is that of Bool(first).
-func (c *Coder) Flags(first, second *bool) {
+// Flags encodes or decodes booleans as one number. So a flag can be appended: while it is false, the encoding is the same.
+func (c *Coder) Flags(flags ...*bool) {
 	var v uint64
-	if *first {
-		v |= 1
-	}
-	if *second {
-		v |= 2
+	for i, flag := range flags {
+		if *flag {
+			v |= 1 << i
+		}
 	}
 	c.Uint(&v)
 	if c.decoding {
-		*first = v&1 != 0
-		*second = v&2 != 0
+		for i, flag := range flags {
+			*flag = v&(1<<i) != 0
+		}
 	}
 }
 

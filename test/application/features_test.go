@@ -39,10 +39,16 @@ var features = []feature{
 	{"push to all clients", "Tx.Push", "topics tx.push", "tx.push"},
 	{"[push to one member or tab](../guides/members.md#private-pushes)", "Tx.To", "tx.to", "tx.push_to"},
 	{"know the [members](../guides/members.md), and who calls", "Tx.Members Tx.Member", "tx.members tx.member", "tx.members tx.member"},
+	{
+		"set the [TTL](../guides/lifetime.md), and act when a session begins",
+		"Mux.HandleType Tx.ShortenTTL",
+		"ttlSeconds onCreate",
+		"SessionType.ttl @on_create tx.shorten_ttl",
+	},
 	{"act when a member joins or leaves", "Mux.OnJoin Mux.OnLeave", "onJoin onLeave", "@on_join @on_leave"},
 	{
 		"admit a [login](../guides/logins.md), and let it open a session",
-		"Mux.HandleLogins",
+		"Mux.HandleType",
 		"authorize authorizeOpen",
 		"@authorize @authorize_open",
 	},

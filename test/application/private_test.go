@@ -113,18 +113,20 @@ func TestOutboxGoesOnWithoutARecipient(t *testing.T) {
 func TestMessageOpensItsReceiver(t *testing.T) {
 	run(t, registerMail, func(t *testing.T, a *app) {
 		from := a.open("a")
-		open := func(ttl time.Duration, text string) func(*server.Tx) error {
-			return func(tx *server.Tx) error { return tell.Send(tx.Opening(server.NewSession{TTL: ttl}), "b", text) }
+		open := func(identity, text string) func(*server.Tx) error {
+			return func(tx *server.Tx) error {
+				return tell.Send(tx.Opening(server.NewSession{Identity: identity}), "b", text)
+			}
 		}
-		wantCode(t, a.try(from, open(time.Millisecond, "0")), baton.CodeBadRequest)
-		a.do(from, open(time.Minute, "1"))
-		a.do(from, open(time.Hour, "2"))
+		wantCode(t, a.try(from, open("\xff", "0")), baton.CodeBadRequest)
+		a.do(from, open("", "1"))
+		a.do(from, open("", "2"))
 		a.Advance(time.Second)
 		a.wantJournal("b", "1 from a", "2 from a")
 		_, err := a.Client("").Resume(t.Context(), "b", make([]byte, wire.SecretBytes))
 		wantCode(t, err, baton.CodeBadSecret)
-		a.Advance(2 * time.Minute)
-		a.do(from, open(0, "3"))
+		a.Advance(2 * time.Hour)
+		a.do(from, open("", "3"))
 		a.Advance(time.Second)
 		a.wantJournal("b", "3 from a")
 		a.wantJournal("a")

@@ -47,7 +47,7 @@ func TestJoinAndLeave(t *testing.T) {
 	})
 }
 
-func TestMemberWhoseJoinFailsDoesNotLeave(t *testing.T) {
+func TestJoinHookThatFailsRefuses(t *testing.T) {
 	run(t, func(mux *server.Mux) {
 		mux.OnJoin(func(tx *server.Tx, m server.Member) error {
 			if m.Identity == "bob" {
@@ -58,10 +58,10 @@ func TestMemberWhoseJoinFailsDoesNotLeave(t *testing.T) {
 		mux.OnLeave(func(tx *server.Tx, m server.Member) error { return note(tx, "-%s", m.Identity) })
 	}, func(t *testing.T, a *app) {
 		ada := a.open("room")
-		bob := a.Join("bob", ada)
+		_, err := a.Client("bob").Resume(t.Context(), "room", ada.Secret())
+		wantCode(t, err, baton.CodePermissionDenied)
 		a.CrashOwner("room")
-		a.do(bob, func(tx *server.Tx) error { return note(tx, "%s", listMembers(tx)) })
-		bob.Leave()
+		a.do(ada, func(tx *server.Tx) error { return note(tx, "%s", listMembers(tx)) })
 		ada.Leave()
 		a.wantJournal("room", "ada", "-ada")
 		a.Advance(2 * time.Hour)
@@ -129,7 +129,7 @@ func TestExpiryHook(t *testing.T) {
 		a.do(s, func(tx *server.Tx) error { return note(tx, "state") })
 		s.Leave()
 		a.Advance(150 * time.Second)
-		a.wantJournal("s", "state", "once more")
+		a.wantToExist(true, "s") // a query would restart the TTL
 		a.Advance(time.Minute)
 		a.wantJournal("archive", "state, once more from s")
 		if a.Owner("s") != "" {

@@ -2,6 +2,7 @@
 import { defineSession, list, serve } from '../../sdk/typescript/dist/index.js'
 
 const journal = defineSession({
+  ttlSeconds: 3600,
   state: { last: '' },
   collections: { items: list() },
   calls: {

@@ -33,6 +33,7 @@ async function append(tx, id) {
 }
 
 const journal = defineSession({
+  ttlSeconds: 3600,
   state: { ids: [], due: [], settled: [] },
   calls: {
     add: append,

@@ -98,6 +98,8 @@ type counterApp struct{ handler.Application }
 
 func (counterApp) Hooks() handler.Hooks { return handler.Hooks{} }
 
+func (counterApp) TypeOf(string) handler.SessionType { return handler.SessionType{} }
+
 func (counterApp) Method(name string) handler.Method {
 	return map[string]handler.Method{"incr": {Kind: handler.MethodWrite}, "get": {Kind: handler.MethodRead, Quick: true}}[name]
 }

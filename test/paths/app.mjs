@@ -10,6 +10,7 @@ const prefixed = handlers =>
 
 await serve({
   typescript: defineSession({
+    ttlSeconds: 3600,
     state: { n: 0, users: {} },
     authorize: ({ id, user, opener, state }) => id.includes('doc') && (user === opener ? 'close' : state.users[user]),
     authorizeOpen: ({ id, user }) => id.endsWith(user),

@@ -22,7 +22,7 @@ class Input:
     pushes: int = 1
 
 
-python = baton.SessionType("python", state=State, relay=["app.cursor"])
+python = baton.SessionType("python", ttl=3600, state=State, relay=["app.cursor"])
 
 
 @python.authorize

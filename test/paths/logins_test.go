@@ -16,7 +16,8 @@ import (
 
 // handleLogins lets users into the sessions with "doc" in their ids. A user may open the ids that end with the user's name.
 func handleLogins(mux *server.Mux) {
-	mux.HandleLogins("go:", server.Logins{
+	mux.HandleType("go:", server.SessionType{
+		TTL: time.Hour,
 		Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
 			if !strings.Contains(l.Session, "doc") {
 				return 0, nil
@@ -27,11 +28,8 @@ func handleLogins(mux *server.Mux) {
 			shared, _ := v.Get("user/" + l.User)
 			return map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[string(shared)], nil
 		},
-		AuthorizeOpen: func(_ context.Context, l server.Login) (ttl time.Duration, _ error) {
-			if strings.HasSuffix(l.Session, l.User) {
-				ttl = time.Hour
-			}
-			return ttl, nil
+		AuthorizeOpen: func(_ context.Context, l server.Login) (bool, error) {
+			return strings.HasSuffix(l.Session, l.User), nil
 		},
 	})
 	// share sets a user's permission, and counts like add.

@@ -9,15 +9,22 @@ const clients = new Map(),
   refusals = new Map()
 const write = message => process.stdout.write(JSON.stringify(message) + '\n')
 
+const leaves = new Map()
+
+/** Makes a handle a member until the operation `leave`, as an attached client in Go is. */
+async function join(session) {
+  if (!leaves.has(session)) leaves.set(session, await sessions.get(session).join({ wait: false }))
+}
+
 const operations = {
   dial: ({ client, nodes, credentials }) =>
     void clients.set(client, connect({ nodes, credentials: credentials || undefined, timeoutMs: 60_000 })),
   async open({ client, session, name }, signal) {
-    sessions.set(session, clients.get(client).session(name))
-    await sessions.get(session).open({ disposable: false, signal })
+    sessions.set(session, await clients.get(client).create({ id: name, disposable: false, signal }))
+    await join(session)
   },
   resume: ({ client, session, ticket }) => void sessions.set(session, clients.get(client).resume(ticket)),
-  login: ({ client, session, name }) => void sessions.set(session, clients.get(client).session(name)),
+  login: ({ client, session, name }) => void sessions.set(session, clients.get(client).session(name, { open: true })),
   call: ({ session, name, input }, signal) => sessions.get(session).call(name, input, { signal }),
   query: ({ session, name, input }, signal) => sessions.get(session).query(name, input, { signal }),
   async listen({ id, session }, signal) {
@@ -31,8 +38,9 @@ const operations = {
       refusal = refusals.get(session)
     handle.onerror = error => refusals.set(session, error)
     if (refusals.delete(session)) throw refusal
-    if (name) handle.sendSignal(name, input)
-    else handle.setPresence(input)
+    if (name) return handle.sendSignal(name, input)
+    handle.setPresence(input)
+    return join(session)
   },
   seen({ session, input: names }) {
     if (!seen.has(session)) {
@@ -48,7 +56,12 @@ const operations = {
     }
     return { padding: Object.values(seen.get(session)).join('') }
   },
-  leave: ({ session }) => sessions.get(session).detach(),
+  async leave({ session }) {
+    await join(session)
+    sessions.get(session).setPresence(undefined)
+    await leaves.get(session)()
+    leaves.delete(session)
+  },
   cancel: ({ request }) => void running.get(request)?.abort(),
 }
 

@@ -92,6 +92,7 @@ func (w *world) application() *server.Mux {
 	m.Handle("whisper", handleWhisper)
 	m.Handle("relist", handleRelist)
 	handleDoor(m)
+	w.handleCreation(m)
 	bank.Register(m, w.ring)
 	talk.Register(m)
 	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {

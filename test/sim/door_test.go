@@ -25,7 +25,7 @@ func authorize(_ context.Context, r server.AuthRequest) (id server.Identity, err
 }
 
 func handleDoor(m *server.Mux) {
-	m.HandleLogins(doorID, server.Logins{Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+	m.HandleType(doorID, server.SessionType{TTL: time.Hour, Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
 		if _, banned := v.Get(l.User); banned {
 			return 0, nil
 		}

@@ -63,7 +63,7 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 		accountIDs,
 		w.loadTallies(a),
 		w.loadListings(),
-		[]string{w.loadDoor(), w.loadWhispers(), w.loadRestores(a)},
+		[]string{w.loadDoor(), w.loadCreations(), w.loadWhispers(), w.loadRestores(a)},
 	)
 	talks := w.loadTalks(talksCount)
 	ids = append(ids, talks.Sessions...)

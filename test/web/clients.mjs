@@ -91,7 +91,7 @@ export class Page {
     return this.page.evaluate(() =>
       baton
         .connect()
-        .open()
+        .create()
         .then(
           () => 'none',
           e => e.code,

@@ -17,11 +17,12 @@ function openURLs() {
 
 export async function start(baton, options, id, ticket) {
   const client = baton.connect({ timeoutMs: Infinity, ...options }) // some outages outlast the default
-  const session = ticket ? client.resume(ticket) : client.session(id)
-  await (ticket ? session.attach() : session.open())
+  const session = ticket ? client.resume(ticket) : await client.create({ id })
+  const leave = await session.join()
   const viewer = client.resume(await baton.narrow(session.ticket, 'listen'))
   const load = {
     session,
+    leave,
     calls: 0,
     last: 0,
     pushes: 0,
@@ -102,6 +103,6 @@ export async function stop(load) {
   if (held !== load.last) load.wrong.push(`the session counts ${held} calls, the client ${load.last}`)
   const last = report(load)
   load.over.abort()
-  await load.session.detach()
+  await load.leave()
   return last
 }

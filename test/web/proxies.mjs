@@ -100,7 +100,8 @@ async function test(cluster, browser, readers) {
     token = await cluster.baton('token', 'create', 'shop')
   for (const name of proxyNames)
     for (const settings of ['defaults', 'recipe']) proxies.push(await ReverseProxy.start(name, cluster, settings))
-  const ticket = await (site.session = backEnd({ nodes: cluster.urls(), token }).session('room')).open({ shared: true })
+  site.session = await backEnd({ nodes: cluster.urls(), token }).create({ id: 'room', shared: true })
+  const { ticket } = site.session
   for (const proxy of proxies) {
     for (const [client, code] of [['/baton.js'], ['EventSource', eventSourceCode]]) {
       const page = await (await browser.createBrowserContext()).newPage() // in a window of its own, so that it is not hidden

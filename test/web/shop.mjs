@@ -77,11 +77,11 @@ export class Shop {
 
   /** Opens a session, and returns its attached client. */
   async attach(id, identity) {
-    const session = connect({
+    const session = await connect({
       nodes: this.cluster.urls(),
       credentials: await this.cluster.baton('open-token', id, '--identity', identity),
-    }).session(id)
-    await session.open()
+    }).create({ id })
+    await session.join()
     return session
   }
 

@@ -17,6 +17,7 @@ const roundTripMs = 100
 /** Returns a version of the app. It answers each number with its own count of messages, and with its version. */
 const counter = version =>
   defineSession({
+    ttlSeconds: 3600,
     state: { billed: 0, ends: [] },
     streams: {
       count: {
@@ -39,7 +40,7 @@ const nodes = cluster.urls()
 const createToken = role => cluster.baton('token', 'create', role, '--role', role, '-q')
 const appToken = await createToken('app')
 const operator = backEnd({ nodes, token: await createToken('backend') })
-const open = id => operator.session(id).open()
+const open = async id => (await operator.create({ id })).ticket
 const startApp = version =>
   serve({ counter: counter(version) }, { nodes, token: appToken, handleSignals: false, log: { info() {}, error() {} } })
 let app = await startApp(1)

@@ -10,12 +10,12 @@ async function openChat() {
   const client = connect(),
     again = sessionStorage.chat && client.resume(sessionStorage.chat)
   return again &&
-    (await again.attach().then(
+    (await again.join().then(
       () => true,
       e => e.retryable,
     ))
     ? again
-    : client.open()
+    : client.create()
 }
 
 const session = await openChat()

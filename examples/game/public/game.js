@@ -38,7 +38,7 @@ function steerWithKeys(table) {
 async function play(user) {
   // Under baton dev, a user's name is a login. In production, pass a function that returns the user's JWT.
   const client = connect({ credentials: user })
-  const table = client.session(await findTable(client.session('lobby:main')))
+  const table = client.session(await findTable(client.session('lobby:main', { open: true })))
   const show = {
     scores: scores =>
       $('#scores').replaceChildren(...scores.map(({ name, score }) => element('li', `${name}: ${score}`))),
@@ -51,7 +51,7 @@ async function play(user) {
     $('#status').textContent = `${table.id}: ${state.is === 'live' ? `on ${state.node}` : state.is}`
   }
   table.onSignal('frame', frame => draw(user, frame))
-  await table.attach()
+  await table.join()
   steerWithKeys(table)
   for (;;) {
     const { value, lastPush } = await table.snapshot('look')

@@ -30,6 +30,7 @@ func TestAPI(t *testing.T) {
 		{"tokens", testAPITokens}, {"tickets", testTickets}, {"pages open", testPagesOpen}, {"listen tokens", testListenTokens},
 		{"pushes", testPushes}, {"gaps", testGaps}, {"lives", testLives}, {"user rate", testUserRate},
 		{"logins", testLogins}, {"lists", testLists}, {"open tokens", testOpenTokens}, {"revocations", testRevocations},
+		{"create", testCreate}, {"listeners restart the TTL", testEventStreamRestartsTheTTL},
 		{"listings", testListings}, {"slow queries", testSlowQueries}, {"stop", testStop},
 	}
 	passed := 0

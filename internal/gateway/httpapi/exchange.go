@@ -149,7 +149,7 @@ func (x *exchange) admit() error {
 			Permission: x.who.permission,
 		},
 	)
-	if x.route.label != labelOpen && x.session != "" {
+	if x.route.label != labelOpen && x.route.label != labelCreate && x.session != "" {
 		x.caller.Use()
 	}
 	return nil

@@ -21,13 +21,13 @@ var loginSecretHash = []byte("login")
 // checkLogin authenticates a user who has no bearer token, and asks the session's type for the permission.
 func (a authenticator) checkLogin(ctx context.Context, q *request, r *http.Request) (c access, err error) {
 	requested := mayClose
-	if q.route.needs == mayListen {
+	if q.route.needs == mayListen && q.nonce == nil {
 		requested = mayListen
 	}
 	page, err := a.authorizePage(
 		ctx,
 		r,
-		Client{Session: q.session, Permission: requested, Login: true, Counted: q.route.label == labelPushes || q.open},
+		Client{Session: q.session, Permission: requested, Login: true, Counted: q.route.label == labelPushes || q.open || q.nonce != nil},
 	)
 	if err != nil {
 		return c, err
@@ -37,7 +37,7 @@ func (a authenticator) checkLogin(ctx context.Context, q *request, r *http.Reque
 	if q.route.label == labelList {
 		return access{grant: g, permission: mayListen}, a.checkLister(ctx, g)
 	}
-	req := login.Request{Session: q.session, Grant: g, Needs: min(q.route.needs, mayClose)}
+	req := login.Request{Session: q.session, Grant: g, Needs: min(q.route.needs, mayClose), Opener: q.nonce}
 	if q.open {
 		req.Opener = []byte(q.key)
 		if q.key == "" {

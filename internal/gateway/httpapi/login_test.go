@@ -16,7 +16,8 @@ import (
 
 // handleLogins lets Ada open the sessions doc:*, and admits all users but those that the method ban has expelled.
 func handleLogins(mux *server.Mux) {
-	mux.HandleLogins("doc:", server.Logins{
+	mux.HandleType("doc:", server.SessionType{
+		TTL: time.Hour,
 		Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
 			switch _, banned := v.Get("banned " + l.User); {
 			case banned:
@@ -32,8 +33,8 @@ func handleLogins(mux *server.Mux) {
 			}
 			return baton.PermitCall, nil
 		},
-		AuthorizeOpen: func(_ context.Context, l server.Login) (time.Duration, error) {
-			return map[string]time.Duration{"ada": time.Hour}[l.User], nil
+		AuthorizeOpen: func(_ context.Context, l server.Login) (bool, error) {
+			return l.User == "ada", nil
 		},
 	})
 	mux.Handle("relist", func(tx *server.Tx, input []byte) ([]byte, error) {
@@ -85,6 +86,39 @@ func testLogins(t *testing.T, b client) {
 	finish.expect("404 session_closed", "POST doc:1/calls/finish?open", "")
 	ada.expect("200 1", "POST doc:1/calls/add?open", "")
 	ada.with("Baton-Life", life).expect("404 session_expired", "POST doc:1/calls/add?open", "")
+}
+
+func testCreate(t *testing.T, b client) {
+	const create = "POST /v1/sessions?type=doc"
+	ada := b.user("ada").with("Idempotency-Key", strings.Repeat("k", 32))
+	id := ada.expect("201", create, "").field("id")
+	ada.at(1).expect(`201 {"id":"`+id+`"}`, create, "")
+	b.user("eve").expect("403 permission_denied", create, "")
+	b.user("ada").with("Idempotency-Key", "weak").expect("400 bad_request", create, "")
+	b.user("ada").expect("400 bad_request", "POST /v1/sessions?type=", "")
+	b.as(b.c.createToken(t, admin.APITokenRequest{Name: "caller", Permission: "call"})).expect("403 permission_denied", create, "")
+	if other := b.expect("201", create, ""); other.field("ticket") == "" || other.field("id") == id {
+		t.Errorf("a back end has got %s", other.body)
+	}
+
+	b.expect("204", "DELETE "+id, "")
+	b.user("ada").expect("404", "POST "+id+"/calls/add?open", "")
+	b.expect("404", "POST "+id+"/calls/add?open", "")
+	b.expect("400 bad_session_id", "PUT "+id, "")
+}
+
+// The stream reads the replica of another node than the owner's, so the owner does not know of it.
+func testEventStreamRestartsTheTTL(t *testing.T, b client) {
+	if testing.Short() {
+		t.Skip("it waits for a TTL")
+	}
+	b.expect("201", "PUT heard", `{"ttl_s":3}`)
+	b.at(1).listen("heard/pushes")
+	b.expect("201", "PUT unheard", `{"ttl_s":4}`)
+	rig.DefaultTimeout.Eventually(t, "the session without a listener expires", func() bool {
+		return !strings.Contains(b.expect("200", "GET /v1/sessions?prefix=unheard", "").body, "unheard")
+	})
+	b.expect("200 1", "POST heard/calls/add", "")
 }
 
 func testLists(t *testing.T, b client) {

@@ -64,6 +64,7 @@ func (x *exchange) servePushes() error {
 	if err != nil {
 		return err
 	}
+	defer x.api.cfg.Views.local.KeepAlive(x.session)()
 	x.cancel() // a stream has no deadline, and its polls detect a cell's failure
 	x.beginStream()
 	p.events.writeRetry(false)

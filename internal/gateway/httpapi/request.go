@@ -1,6 +1,8 @@
 package httpapi
 
 import (
+	"crypto/rand"
+	"crypto/sha256"
 	"encoding/hex"
 	"net/http"
 	"net/url"
@@ -35,6 +37,7 @@ const (
 // The labels of the routes that have rules of their own for credentials.
 const (
 	labelOpen   = "open"
+	labelCreate = "create"
 	labelPushes = "pushes"
 	labelList   = "list"
 )
@@ -61,6 +64,7 @@ var sessionRoutes = []route{
 // clusterRoutes lists the routes that name no session. Their paths follow Prefix.
 var clusterRoutes = []route{
 	{http.MethodGet, "sessions", labelList, mayListen, false, (*exchange).serveList},
+	{http.MethodPost, "sessions", labelCreate, mayListen, false, (*exchange).serveCreate},
 	{http.MethodPost, "revocations", "revoke", mayClose, false, (*exchange).serveRevoke},
 }
 
@@ -72,6 +76,7 @@ type request struct {
 	params  url.Values
 	open    bool
 	key     string // the idempotency key
+	nonce   []byte // from which the id of a session to be created derives; nil on other routes
 	timeout time.Duration
 	bearer  string
 	tab     []byte // the secret of a page's tab, or nil
@@ -122,7 +127,35 @@ func (q *request) parse(r *http.Request) (err error) {
 			return err
 		}
 	}
-	return q.parseHeaders(r.Header)
+	if err := q.parseHeaders(r.Header); err != nil || q.route.label != labelCreate {
+		return err
+	}
+	return q.generateID()
+}
+
+// createKeyBytesMin is the least length of the idempotency key with which a session is created.
+const createKeyBytesMin = 32
+
+// generateID gives a request that creates a session the id of that session. The id derives from the idempotency key, so a
+// retry names the same session. Whoever knows the key can open the id, so the key must be random.
+func (q *request) generateID() error {
+	key := q.key
+	switch {
+	case q.params.Get("type") == "":
+		return wire.Errorf(wire.Code_BAD_REQUEST, "name the type of the new session with the parameter type")
+	case key == "":
+		key = rand.Text()
+	case len(key) < createKeyBytesMin:
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"this Idempotency-Key needs at least %d random characters, such as a UUID",
+			createKeyBytesMin,
+		)
+	}
+	sum := sha256.Sum256([]byte("baton create " + key))
+	q.nonce = sum[:wire.IDBytes]
+	q.session = wire.TypedID(q.params.Get("type"), q.nonce)
+	return wire.CheckSessionID(q.session)
 }
 
 // parsePath finds the route. It splits the path before it unescapes the segments, so that ids and
@@ -130,7 +163,7 @@ func (q *request) parse(r *http.Request) (err error) {
 func (q *request) parsePath(method, path string) error {
 	for _, rt := range clusterRoutes {
 		if path == Prefix+rt.path && method == rt.method {
-			q.route = rt
+			q.route, q.allow = rt, nil
 			return nil
 		} else if path == Prefix+rt.path {
 			q.allow = append(q.allow, rt.method)

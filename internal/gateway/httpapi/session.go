@@ -74,6 +74,18 @@ func (x *exchange) serveOpen() error {
 	return x.openSession(o, &worker.Admission{Token: x.who.token})
 }
 
+// serveCreate serves POST /v1/sessions, which opens a session with a generated id. A login has opened it already.
+func (x *exchange) serveCreate() error {
+	switch {
+	case x.who.token != nil && x.who.permission < mayClose:
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "creating a session needs a login, or an API token with the permission close")
+	case x.who.token != nil:
+		return x.serveOpen()
+	}
+	x.writeJSON(http.StatusCreated, openedBody{ID: x.session})
+	return nil
+}
+
 // serveOpenByPage serves an open without a bearer token. The request counts against a budget only
 // once it is authorized, so that strangers cannot use up the budget of pages.
 func (x *exchange) serveOpenByPage() error {
@@ -97,8 +109,8 @@ func (x *exchange) serveOpenByPage() error {
 
 // openSession opens the session unless it exists, and responds.
 func (x *exchange) openSession(o backend.SessionOptions, opener *worker.Admission) error {
-	var nonce []byte
-	if x.key != "" {
+	nonce := x.nonce
+	if nonce == nil && x.key != "" {
 		nonce = wire.NonceOfKey(x.session, x.who.external(), x.key)
 	}
 	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, opener, nonce)
@@ -147,10 +159,10 @@ func (x *exchange) authorizeOpen() (o backend.SessionOptions, page worker.Admiss
 }
 
 // withSession runs use. If there is no session and the request has the parameter open, it opens the
-// session and runs use again.
+// session and runs use again. It opens no generated id.
 func (x *exchange) withSession(use func() error) error {
 	err := use()
-	if !x.open || !isGone(err) {
+	if !x.open || !isGone(err) || wire.IsTypedID(x.session) {
 		return err
 	}
 	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &worker.Admission{Token: x.who.token}, nil)

@@ -83,6 +83,8 @@ type Replica struct {
 	KeepsIdleClients func() bool
 	// Confirm fails if revocations may have passed this node by.
 	Confirm func(context.Context) error
+	// KeepAlive is worker.Worker.KeepAlive.
+	KeepAlive func(session string) (stop func())
 }
 
 func (r *Replica) catchUp(ctx context.Context, passive bool) error {
@@ -185,6 +187,7 @@ func (v *Views) serve(ctx context.Context, req *wire.SessionViewReq) (*wire.Sess
 	}
 	changed, stop := v.local.WatchSession(req.GetSession())
 	defer stop()
+	defer v.local.KeepAlive(req.GetSession())() // a poll stands for the listeners in another cell
 	view := v.buildView(req)
 	if !continuesPoll(view, poll) || view.GetIndex() < poll.GetIndex() || !v.local.HasLeader() {
 		if err := v.catchUp(ctx, false); err != nil {

@@ -83,6 +83,9 @@ func newNode(c *Cluster, index int) (*Node, error) {
 		HandlerTimeout: c.cfg.HandlerTimeout, StallAfter: 10 * 365 * 24 * time.Hour, // this log never stalls
 		WaitApplied: n.Replica.WaitApplied, CatchUp: n.Replica.CatchUp, Signals: parts.Signals,
 		Lease: func(uint64) (time.Duration, bool) { return time.Minute, n.ctx.Err() == nil }, // only a crashed node is fenced
+		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+			return n.Backend.Call(ctx, session, method, payload)
+		},
 		// A pass is the client's grant, without a signature.
 		SignPass: func(_ string, _ []byte, grant *wire.Grant) []byte {
 			pass, _ := proto.Marshal(grant)

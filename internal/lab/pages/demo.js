@@ -150,12 +150,14 @@ function showState(s) {
 async function openSession() {
   try {
     const again = client.resume(sessionStorage.baton)
-    await again.attach()
+    await again.join()
     return again
   } catch {
     /* there is none, or it is over, or of another cluster */
   }
-  return client.open({ ttlSeconds: 600, disposable: true })
+  const created = await client.create({ ttlSeconds: 600, disposable: true })
+  await created.join()
+  return created
 }
 
 async function run() {
@@ -191,7 +193,7 @@ async function run() {
 
 $('more').onclick = async () => {
   $('more').disabled = true
-  const more = await Promise.all(Array.from({ length: 10 }, () => client.open({ ttlSeconds: 30, disposable: true })))
+  const more = await Promise.all(Array.from({ length: 10 }, () => client.create({ ttlSeconds: 30, disposable: true })))
   for (const s of more)
     (async () => {
       for (;;) {

@@ -86,6 +86,7 @@ func (a application) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	reply, err := invoke()
 	switch hook := hookNames[call.Origin]; {
 	case err == nil || isNotRun(err):
+	case call.Origin == handler.FromJoin && wire.CodeOf(err) == wire.Code_APPLICATION_ERROR: // the refused tab gets it
 	case hook != "":
 		a.journal.recordFailure(fmt.Sprintf("the %s hook of %s has failed", hook, tx.Session()), err)
 	case call.Origin == handler.FromNode && call.Method == wire.RoomCallMethod:

@@ -167,11 +167,7 @@ func ticketFor(permission string) ([]byte, error) {
 }
 
 func (c *cluster) openSession(ctx context.Context, cmd *command) error {
-	ttl := time.Duration(cmd.TTLUS) * time.Microsecond
-	if ttl < 0 {
-		ttl = wire.TTLNever
-	}
-	options := backend.SessionOptions{ID: cmd.Session, Secret: sessionSecret(), TTL: ttl, Shared: true, Identity: cmd.Identity}
+	options := backend.SessionOptions{ID: cmd.Session, Secret: sessionSecret(), Shared: true, Identity: cmd.Identity}
 	_, _, err := c.node.Backend.OpenSession(ctx, options)
 	return err
 }

@@ -39,7 +39,7 @@ func startKit(t *testing.T) *kit {
 	k.send(
 		`{"op":"connect","app":1}`,
 		fromApp(`{"type":"hello","types":{"cart":{"calls":{"add":{}},"alarms":{"ring":{}}}}}`),
-		`{"op":"open","session":"cart:1","ttl_us":-1}`,
+		`{"op":"open","session":"cart:1"}`,
 	)
 	return k
 }

@@ -53,7 +53,6 @@ type command struct {
 
 	Session      string                     `json:"session"`
 	Identity     string                     `json:"identity"`
-	TTLUS        int64                      `json:"ttl_us"` // negative: never
 	State        map[string]json.RawMessage `json:"state"`
 	StateVersion uint32                     `json:"state_version"`
 

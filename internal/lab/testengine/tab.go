@@ -110,10 +110,11 @@ func (t *tab) attach(ctx context.Context, c *memcluster.Cluster, open bool) erro
 		return err
 	}
 	t.listen(listener, firstPush)
-	if _, err := t.joinAsMember(ctx); wire.CodeOf(err) != wire.Code_PERMISSION_DENIED {
-		return err
+	if _, err = t.joinAsMember(ctx); err == nil || wire.CodeOf(err) == wire.Code_PERMISSION_DENIED {
+		return nil
 	}
-	return nil
+	_ = t.leave(ctx) // the refusal says more
+	return err
 }
 
 // listen reports what the tab's listener receives.

@@ -79,6 +79,8 @@ func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who wo
 	var err error
 	if attach.GetListen() {
 		err = caller.Listen(attach.GetInstance())
+	} else if open := first.GetOpen(); open.GetListen() {
+		err = caller.Listen(open.GetInstance())
 	}
 	if err == nil && (caller.HasRate() || who.Grant.GetIdentity() != "") { // only a user's quota asks which sessions are in use
 		st.SetMeter(clientMeter{caller})

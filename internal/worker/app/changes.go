@@ -46,6 +46,9 @@ func (c changes) apply(m *message) error {
 	if m.Advance {
 		c.tx.AdvanceLabel()
 	}
+	if err == nil && m.ShortenTTL {
+		err = c.tx.ShortenTTL()
+	}
 	if err == nil && m.Close {
 		return c.tx.Close()
 	}

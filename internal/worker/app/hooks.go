@@ -15,7 +15,9 @@ var hookKinds = map[handler.Origin]string{
 }
 
 // hookNames maps the kind of a request for a hook to the hook's name in metrics and logs.
-var hookNames = map[string]string{kindJoin: "onJoin", kindLeave: "onLeave", kindExpiry: "onExpiry", kindFailure: "onFailure"}
+var hookNames = map[string]string{
+	kindCreate: "onCreate", kindJoin: "onJoin", kindLeave: "onLeave", kindExpiry: "onExpiry", kindFailure: "onFailure",
+}
 
 // AppHooks reports which hooks the connected apps have for a session. A hook counts if at least one app has it, so
 // during a rolling deploy a new hook is called as soon as the first new app connects, and a removed hook is called
@@ -62,14 +64,15 @@ func (r *request) describeMembers(v *handler.View) {
 	}
 }
 
-// errAwaitsJoin postpones a client's call until the app's join hook has run for that client. The call can come first if
-// the app has connected after the worker last checked which clients need the hook.
-var errAwaitsJoin = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the caller's join hook has yet to run: retry")}
-
-// tracksMembers reports whether the app has a join or a leave hook for a session that it serves.
-func (c *conn) tracksMembers(session string) bool {
-	typ, _ := typeOf(session)
-	return c.types[typ].OnJoin || c.types[typ].OnLeave
+// awaitsJoin reports whether the request is of a user who must first become a member. The worker checks that too, but the
+// app may have connected since.
+func (r *run) awaitsJoin(app choice) bool {
+	if r.req.Member == "" || app.kind != kindCall && app.kind != kindStreamOpen {
+		return false
+	}
+	typ, _ := typeOf(r.req.Session)
+	t := app.conn.types[typ]
+	return (t.OnJoin || t.OnLeave && !r.req.isViaNode) && !r.tx.CallerHasJoined()
 }
 
 // expiryPrefixesOf returns the prefixes of the session ids for which at least one of the apps has an expiry hook.

@@ -37,11 +37,13 @@ type sessionType struct {
 	Room      bool                   `json:"room"`   // it has memory, ticks or signal handlers
 	Memory    string                 `json:"memory"` // memoryCache or memoryLive; empty without memory
 	OnFailure bool                   `json:"on_failure"`
+	OnCreate  bool                   `json:"on_create"`
 	OnJoin    bool                   `json:"on_join"`
 	OnLeave   bool                   `json:"on_leave"`
 	OnExpiry  bool                   `json:"on_expiry"`
 
-	StateVersion uint32 `json:"state_version"`
+	StateVersion uint32     `json:"state_version"`
+	TTL          ttlSeconds `json:"ttl_s"` // an app of 0.3 declares none
 
 	Authorize     bool `json:"authorize"`
 	AuthorizeOpen bool `json:"authorize_open"`
@@ -158,6 +160,9 @@ func (t *sessionType) check() error {
 			)
 		}
 	}
+	if t.TTL != 0 && !wire.IsValidTTL(t.TTL.microseconds()) {
+		return wire.ErrBadTTL
+	}
 	for name := range t.Calls {
 		if _, both := t.Queries[name]; both {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "%q is both a call and a query", name)
@@ -183,6 +188,8 @@ func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok b
 		ok = t.Room
 	case kindMigrate:
 		ok = t.StateVersion > 0
+	case kindCreate:
+		ok = t.OnCreate
 	case kindJoin:
 		ok = t.OnJoin
 	case kindLeave:

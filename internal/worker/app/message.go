@@ -39,6 +39,7 @@ const (
 	kindLoad       = "load" // builds the data that an app keeps in memory for a session, from the state
 	kindSave       = "save"
 	kindMigrate    = "migrate"
+	kindCreate     = "create"
 
 	kindStreamOpen    = "stream_open"
 	kindStreamMessage = "stream_message"
@@ -102,6 +103,8 @@ type request struct {
 	// hasOwnQueue is set for the call of an attached client. Such a call can wait without blocking other callers,
 	// unlike a call that a node has queued with the calls of others.
 	hasOwnQueue bool
+	// isViaNode is set for the call of a user who is not attached, such as a call over HTTP.
+	isViaNode bool
 	// isFromRoom is set for a call that was made by the app that hosts the session's room.
 	isFromRoom bool
 }
@@ -194,6 +197,8 @@ type message struct {
 	Expel    json.RawMessage `json:"expel"`
 	Listing  json.RawMessage `json:"listing"`
 	Close    bool            `json:"close"`
+
+	ShortenTTL bool `json:"shorten_ttl"`
 
 	Streams json.RawMessage `json:"streams"`
 	Later   bool            `json:"later"`

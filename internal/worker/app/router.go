@@ -44,9 +44,13 @@ func (r Router) Hooks() handler.Hooks {
 // Invoke implements handler.Application.
 func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	req := &request{Kind: kindCall, Name: call.Method, Input: call.Payload, hasOwnQueue: call.Origin == handler.FromClient && !call.ViaNode}
+	req.isViaNode = call.ViaNode
 	toApp := false
 	switch call.Origin {
 	case handler.FromUpgrade:
+		if call.InApp && call.Creates {
+			return nil, r.Pool.create(tx)
+		}
 		if call.InApp {
 			return nil, r.Pool.migrate(tx)
 		}

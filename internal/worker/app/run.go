@@ -131,8 +131,8 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, handler.NotRunError{Err: errNoHandler}
 	case r.tx != nil && app.kind != kindQuery && !r.pool.admitRun(req, app.conn):
 		return app, errRoomChangesHands(req)
-	case req.Tab != "" && (app.kind == kindCall || app.kind == kindStreamOpen) && app.conn.tracksMembers(req.Session) && r.tx.AwaitsJoin():
-		return app, errAwaitsJoin
+	case r.awaitsJoin(app):
+		return app, handler.ErrAwaitsJoin
 	}
 	return app, nil
 }

@@ -1,8 +1,8 @@
 package app
 
 import (
+	"cmp"
 	"encoding/json"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
@@ -18,9 +18,9 @@ type outgoing struct {
 
 // newSession holds the options with which a message opens its receiving session, if that session does not exist.
 type newSession struct {
-	TTL      any    `json:"ttl_s"` // seconds, the string "never", or nil for the default
-	Shared   bool   `json:"shared"`
-	Identity string `json:"identity"`
+	TTL      ttlSeconds `json:"ttl_s"` // only an app of 0.3 sends it
+	Shared   bool       `json:"shared"`
+	Identity string     `json:"identity"`
 }
 
 // applyMessages decodes the JSON list of the messages that a handler sends to other sessions, and adds the messages to
@@ -61,21 +61,11 @@ func (r Router) CheckMessage(to, method string, payload []byte) error {
 	return nil
 }
 
-// options converts n to the form that the log stores with the message, or returns nil if n is nil. A TTL that is not a
-// number, "never" or nil becomes 0, which the transaction then refuses.
+// options converts n to the form that the log stores with the message, or returns nil if n is nil.
 func (n *newSession) options(token *wire.APIToken) *wire.MessageOpen {
 	if n == nil {
 		return nil
 	}
-	var ttl time.Duration
-	seconds, _ := n.TTL.(float64)
-	switch {
-	case n.TTL == nil:
-		ttl = wire.TTLDefault
-	case n.TTL == "never":
-		ttl = wire.TTLNever
-	default:
-		ttl = milliseconds(seconds * 1000)
-	}
-	return &wire.MessageOpen{TtlUs: uint64(ttl.Microseconds()), Shared: n.Shared, Identity: n.Identity, Token: token.GetName()}
+	ttl := cmp.Or(n.TTL, ttlSeconds(wire.TTLDefault))
+	return &wire.MessageOpen{TtlUs: ttl.microseconds(), Shared: n.Shared, Identity: n.Identity, Token: token.GetName()}
 }

@@ -143,11 +143,14 @@ func hasAppData(v *handler.View) bool {
 	return len(v.Collections()) > 0
 }
 
-// needsMigration reports whether the session must be migrated before the request runs, because the session's state
-// version, stored, is below the app's version, ofApp. A read of a session without data needs no migration. A write to
-// such a session does, so that the session records the version before it gets data.
+// needsMigration reports whether the session must be created or migrated before the request runs. It must be migrated if
+// its state version, stored, is below the app's version, ofApp. A read of a session without data needs no migration. A
+// write to such a session does, so that the session records the version before it gets data.
 func (r *run) needsMigration(stored, ofApp uint32) bool {
-	return stored < ofApp && r.req.Kind != kindMigrate && (r.tx != nil || hasAppData(r.view))
+	if r.req.Kind == kindMigrate || r.req.Kind == kindCreate {
+		return false
+	}
+	return r.view.IsNew() || stored < ofApp && (r.tx != nil || hasAppData(r.view))
 }
 
 // migrate brings a session to the state version of the apps that serve it. It runs the app's migration hook if the
@@ -173,7 +176,11 @@ func (p *Pool) migrate(tx *handler.Tx) error {
 	if to == from {
 		return nil
 	}
-	return tx.Put(VersionKey, strconv.AppendUint(nil, uint64(to), 10))
+	return putVersion(tx, to)
+}
+
+func putVersion(tx *handler.Tx, version uint32) error {
+	return tx.Put(VersionKey, strconv.AppendUint(nil, uint64(version), 10))
 }
 
 // serveMigrateMethod handles a call of MigrateMethod. If the apps have a higher state version than the session, it

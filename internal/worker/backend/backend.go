@@ -154,6 +154,7 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 // SessionOptions describes a new session. It has the fields of server.SessionOptions.
 type SessionOptions struct {
 	ID         string
+	Type       string
 	Secret     []byte
 	TTL        time.Duration
 	Shared     bool
@@ -184,7 +185,12 @@ func (c *Caller) OpenSessionFor(
 		nonce = random[:wire.IDBytes]
 	}
 	random = random[wire.IDBytes:]
-	if o.ID == "" {
+	switch {
+	case o.ID != "" && o.Type != "":
+		return "", nil, wire.Errorf(wire.Code_BAD_REQUEST, "a new session has an id or a type, not both: an id begins with its type")
+	case o.Type != "":
+		o.ID = wire.TypedID(o.Type, nonce)
+	case o.ID == "":
 		o.ID = c.cfg.Router.ChooseID(ctx, hex.EncodeToString(random[:wire.IDBytes]), true)
 	}
 	if o.Secret == nil {

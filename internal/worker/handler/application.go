@@ -16,6 +16,8 @@ type Application interface {
 	Method(name string) Method
 	// Hooks reports which of the optional handlers the application has.
 	Hooks() Hooks
+	// TypeOf returns the type of a session, or the zero value if it has none.
+	TypeOf(session string) SessionType
 
 	// Invoke runs a handler or hook that may change the session: for a call, an alarm, a message, or an event such as a
 	// join. The changes in tx commit together with the reply. After an error the changes are dropped, and the error is
@@ -124,6 +126,8 @@ type Call struct {
 	// StateVersion is set for the upgrade hook. It is the version of the state's format from which the hook must
 	// upgrade.
 	StateVersion uint32
+	// Creates is set if the origin is FromUpgrade, and the hook for new sessions runs instead of the upgrade hook.
+	Creates bool
 }
 
 // EndedTask is a task that has finished, with its result or its error.

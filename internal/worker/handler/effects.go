@@ -74,6 +74,7 @@ func (tx *Tx) Keep() (*wire.Write, error) {
 		Timers:      tx.timers,
 		Sends:       tx.sends,
 		Close:       tx.closes,
+		TtlUs:       tx.ttlUS,
 		Expel:       tx.expelled,
 		Listing:     tx.listing,
 		Collections: withoutPushedValues(o.drafts.ownChanges()),

@@ -79,10 +79,10 @@ func TruncateText(text string) string {
 }
 
 // ErrNeedsUpgrade is the error of Application.Invoke and Application.Query if the session's app uses a newer version of
-// the state's format than the session has. The worker then invokes the upgrade hook with Call.InApp set, and afterwards
-// runs the request again.
+// the state's format than the session has, or has yet to create the session. The worker then invokes that hook, and
+// afterwards runs the request again.
 var ErrNeedsUpgrade error = NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the session's state is being migrated: retry")}
 
-// ErrUpgraded is the error of an Authorizer that first had to have the session's state migrated to its app's version.
+// ErrUpgraded is the error of an Authorizer that first had to have the session created, or migrated to its app's version.
 // The View that the Authorizer was given is out of date then, so the caller must try again with a new View.
 var ErrUpgraded error = wire.Errorf(wire.Code_NO_APP, "the session's state version differs from that of this node's apps: retry")

@@ -1,6 +1,7 @@
 package handler
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -24,16 +25,22 @@ func MemberOfTab(t wire.Tab) Member { return Member{ID: t.MemberID(), Identity: 
 // if the caller is a back end or a node, and for work without a caller, such as an alarm.
 func (v *View) Tab() wire.Tab { return v.req.Tab }
 
-// AwaitsJoin reports whether the join hook has yet to run for the client that has made the call: either the session
-// records the hook as pending, or the client is attached and the session has no record of its user.
-func (tx *Tx) AwaitsJoin() bool {
-	caller, base := MemberOfTab(tx.req.Tab), tx.over.base
-	for m := range base.RecordedMembers() {
-		if m.GetId() == caller.ID {
-			return m.GetJoining() && m.GetCause() != 0
+// ErrAwaitsJoin postpones the request of a user who has yet to join the session. The worker then runs the join hook.
+var ErrAwaitsJoin error = NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the caller's join hook has yet to run: retry")}
+
+// HasJoined reports whether the recorded members include the member with an id, and no hook is pending for it.
+func HasJoined(recorded iter.Seq[*wire.Member], id string) bool {
+	for m := range recorded {
+		if m.GetId() == id {
+			return !m.GetJoining() && m.GetCause() == 0
 		}
 	}
-	return slices.Contains(base.AttachedMembers(), caller)
+	return false
+}
+
+// CallerHasJoined reports whether the session records the user who has made the call as a member.
+func (tx *Tx) CallerHasJoined() bool {
+	return HasJoined(tx.over.base.RecordedMembers(), tx.req.Tab.MemberID())
 }
 
 // Members returns the session's members, sorted by ID. If the application has a join or leave hook, they are those

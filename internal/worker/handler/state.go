@@ -32,6 +32,8 @@ type State interface {
 	// Expulsions returns the record of the users whose access handlers have withdrawn with Tx.Expel, or nil if there
 	// are none.
 	Expulsions() *wire.Expulsions
+	// IsNew reports whether the session's type has yet to create the session.
+	IsNew() bool
 }
 
 // Request is the request for which a handler runs.
@@ -40,6 +42,8 @@ type Request struct {
 	// IsStored is set if a stored timer or message has triggered the request. After a restore from a backup, such a
 	// request may run once more.
 	IsStored bool
+	// IsUpgrade is set for the hook that upgrades the session's state.
+	IsUpgrade bool
 	// Internal is set if the caller may call internal methods.
 	Internal bool
 	// Tab identifies the client's handle of the session, such as a browser tab, that has made a call or a query. It is

@@ -35,6 +35,7 @@ type Tx struct {
 	expelled   []string
 	listing    *wire.Listing // nil if the handler leaves the listing as it is
 	closes     bool
+	ttlUS      uint64 // see ShortenTTL
 	signals    []room.Addressed
 	advances   bool   // the state gets a new label even if no key changes; see AdvanceLabel
 	label      uint64 // the last result of NextLabel, or 0
@@ -271,8 +272,8 @@ var ErrTooManyMessages = wire.Errorf(
 )
 
 // SendOpening sends a message to a session when this handler's Write commits. If the receiving session does not exist
-// and the parameter open is not nil, the message opens that session with the options in open. SendOpening fails like
-// Send, and also if the options are invalid.
+// and the parameter open is not nil, the message opens that session with the options in open, and with the TTL of its
+// type. No message opens a generated id. SendOpening fails like Send, like Guard.PlanOpening, and if the options are invalid.
 func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageOpen) error {
 	if err := wire.CheckSessionID(to); err != nil {
 		return err
@@ -298,6 +299,10 @@ func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageO
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
 	}
 	if err := tx.over.guard.CheckMessage(to, method, payload); err != nil {
+		return err
+	}
+	open, err := tx.over.guard.planMessageOpen(to, open)
+	if err != nil {
 		return err
 	}
 	tx.sent += len(payload)

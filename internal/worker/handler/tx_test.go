@@ -23,6 +23,8 @@ type hooksOnly struct {
 
 func (a hooksOnly) Hooks() handler.Hooks { return a.hooks }
 
+func (hooksOnly) TypeOf(string) handler.SessionType { return handler.SessionType{} }
+
 func newOverlay(s *handlertest.Session) *handler.Overlay {
 	return handler.NewOverlay(&handler.Guard{Application: hooksOnly{hooks: handler.Hooks{Alarm: true, Join: true}}}, s, 1)
 }

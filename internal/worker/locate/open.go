@@ -19,8 +19,15 @@ const openGrace = 60 * time.Second
 
 // Open opens a session: it commits the command in the cell to which the session's id belongs. The command must have no
 // owner yet; that cell chooses the owner. Open follows redirections between cells, so the result's code is never
-// OTHER_CELL.
+// OTHER_CELL. It fails with BAD_SESSION_ID for a generated id of a type, unless the command has that id's nonce.
 func (r *Router) Open(ctx context.Context, o *wire.OpenSession) (res *wire.Result, err error) {
+	if !wire.MayOpen(o.GetSession(), o.GetNonce()) {
+		return nil, wire.Errorf(
+			wire.Code_BAD_SESSION_ID,
+			"%q is a generated id, which is opened only once: create a new session",
+			o.GetSession(),
+		)
+	}
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	defer r.cache.forget(o.GetSession())
@@ -107,6 +114,11 @@ func (r *Router) openInPlaceOf(ctx context.Context, o *wire.OpenSession, idle []
 func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
 	o = proto.CloneOf(o)
 	o.Owner = r.chooseFirstOwner(o.GetSession(), forwarded)
+	if r.cfg.ApplyType != nil {
+		if err := r.cfg.ApplyType(o); err != nil {
+			return nil, err
+		}
+	}
 	if o.GetDeadlineUs() != 0 {
 		if r.isNonceUsedByOtherClient(o) {
 			return &wire.Result{Code: wire.Code_TOKEN_USED}, nil

@@ -56,10 +56,12 @@ type Config struct {
 	Alive func(id string) (alive, known bool)
 	// Unused returns the subset of the given sessions that no client is using at any node.
 	Unused func(ctx context.Context, sessions []string) ([]string, error)
-	Leader Leader
-	Cells  Cells
-	Clock  env.Clock
-	Rand   io.Reader
+	// ApplyType, if set, adds to an Open what the type of its session decides, such as the TTL.
+	ApplyType func(*wire.OpenSession) error
+	Leader    Leader
+	Cells     Cells
+	Clock     env.Clock
+	Rand      io.Reader
 	// Spawn runs a function on a new goroutine. The worker waits for these goroutines when it stops.
 	Spawn func(func())
 }

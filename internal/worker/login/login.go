@@ -86,7 +86,7 @@ type Request struct {
 	Needs wire.Permission
 	// Opener is not nil if the client wants the session to be opened in case it is missing. The nonce of the Open
 	// derives from this value. So all requests with the same value open at most one session, even if a delayed copy
-	// arrives after that session has ended (S10).
+	// arrives after that session has ended (S10). A generated id is opened only if Opener is its nonce; see wire.TypedID.
 	Opener []byte
 }
 
@@ -110,7 +110,8 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 		return nil, errClaimsDropped
 	}
 	req := &wire.LoginReq{Session: r.Session, User: g.GetIdentity(), Claims: g.GetClaims(), Needs: r.Needs}
-	req.Open = r.Opener != nil && g.GetFirstEpoch() == 0 && g.GetAllowed() != wire.Permission_PERMISSION_LISTEN
+	req.Open = r.Opener != nil && g.GetFirstEpoch() == 0 && g.GetAllowed() != wire.Permission_PERMISSION_LISTEN &&
+		wire.MayOpen(r.Session, r.Opener)
 	resp, err := s.ask(ctx, req)
 	opens := err == nil && resp.GetTtlUs() != 0
 	if opens {
@@ -144,6 +145,13 @@ var errClaimsDropped = wire.Errorf(wire.Code_RETRY, "the user's access may have 
 func (r Request) checkAnswer(resp *wire.LoginResp, wantedOpen bool) error {
 	loc, known, user := resp.GetLocation(), r.Grant.GetFirstEpoch(), r.Grant.GetIdentity()
 	switch permission := resp.GetLogin().GetPermission(); {
+	case !loc.GetFound() && wantedOpen && wire.IsTypedID(r.Session):
+		return wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"the authorizeOpen of the session's type does not let %q create %q",
+			user,
+			r.Session,
+		)
 	case !loc.GetFound() && wantedOpen:
 		return wire.Errorf(
 			loc.GetGone(),
@@ -181,6 +189,9 @@ func (r Request) openCommand(ttlUS uint64) *wire.OpenSession {
 	g := r.Grant
 	nonce := sha256.Sum256(slices.Concat([]byte("baton login\x00"+r.Session+"\x00"+g.GetIdentity()+"\x00"), r.Opener))
 	hash := sha256.Sum256(append([]byte("baton no secret"), nonce[:]...))
+	if wire.IsTypedID(r.Session) {
+		copy(nonce[:], r.Opener)
+	}
 	return &wire.OpenSession{
 		Session: r.Session, Nonce: nonce[:wire.IDBytes], SecretHash: hash[:], TtlUs: ttlUS, Shared: true, By: "login",
 		Identity: g.GetIdentity(), Address: g.GetAddress(), IssuedUs: g.GetIssuedUs(), Checked: true,

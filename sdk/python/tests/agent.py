@@ -81,7 +81,7 @@ def build(context):
     return saver, (nested if "nested" in context.session else builder).compile(checkpointer=saver)
 
 
-chat = baton.SessionType("chat")
+chat = baton.SessionType("chat", ttl=3600)
 keep_checkpoints(chat)
 
 
@@ -119,7 +119,7 @@ async def show(view, checkpoint: str | None = None):
     }
 
 
-turns = baton.SessionType("turns")
+turns = baton.SessionType("turns", ttl=3600)
 assistant = Agent(turns, nested.compile(), history=1)
 
 

@@ -11,7 +11,7 @@ class Counter:
     count: int = 0
 
 
-counter = baton.SessionType("counter", state=Counter)
+counter = baton.SessionType("counter", ttl=3600, state=Counter)
 
 
 @counter.call

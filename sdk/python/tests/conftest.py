@@ -154,6 +154,4 @@ def session_id():
 @pytest.fixture
 def session(connect, session_id):
     """An open session of the type in app.py."""
-    session = connect().session(session_id)
-    session.open()
-    return session
+    return connect().create(id=session_id)

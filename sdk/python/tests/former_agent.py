@@ -56,7 +56,8 @@ GRAPHS = {
 if os.environ["GRAPH"] == "entrypoint" and os.environ["TROUBLE"]:
     BatonSaver.aput = lambda *_: asyncio.Future()  # the app dies before its first checkpoint is committed
 
-agent = baton.SessionType("former")
+ttl = {"ttl": 3600} if hasattr(baton.SessionType, "on_create") else {}  # the types of 0.3 have none
+agent = baton.SessionType("former", **ttl)
 assistant = Agent(agent, GRAPHS[os.environ["GRAPH"]], history=1)
 
 

@@ -20,7 +20,7 @@ class Library(BaseModel):
     report: Any = None
 
 
-library = baton.SessionType("library", state=Library)
+library = baton.SessionType("library", ttl=3600, state=Library)
 books = baton.List("books", Book)
 files = baton.Map("files", bytes)
 

@@ -20,7 +20,7 @@ class Version:
     """One version of an app. Its state and its items have one annotation, and it runs any function as a call or a query."""
 
     def __init__(self, state, item=int, state_version=0):
-        self.type = baton.SessionType("s", state=state, state_version=state_version)
+        self.type = baton.SessionType("s", ttl=3600, state=state, state_version=state_version)
         self.items = baton.Map("items", item)
         self.type.call(name="call")(self._handler())
         self.type.query(name="query")(self._handler())

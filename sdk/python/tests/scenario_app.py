@@ -130,8 +130,8 @@ async def done(tx, outcome):
         await run(tx, outcome.result)
 
 
-def define(name):
-    type = baton.SessionType(name, state=State)
+def define(name, ttl=3600):
+    type = baton.SessionType(name, ttl=ttl, state=State)
     type.call(run)
     type.call(name="runInternal", internal=True)(run_internal)
     type.query(read)
@@ -143,6 +143,12 @@ def define(name):
 
 bare = define("bare")
 hooked = define("hooked")
+brief = define("brief", ttl=2)
+
+
+@brief.on_create
+async def create(tx):
+    tx.state.log.append(f"created by {tx.identity}")
 
 
 @hooked.on_failure
@@ -151,6 +157,7 @@ async def record_failure(tx, failure):
     await run(tx, tx.state.hooks.get("failure"))
 
 
+@brief.on_expiry
 @hooked.on_expiry
 async def expire(tx):
     await run(tx, tx.state.hooks.get("expiry"))

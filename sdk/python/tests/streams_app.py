@@ -21,7 +21,7 @@ class Count(BaseModel):
     counted: int = 0
 
 
-talk = baton.SessionType("talk", state=Talk)
+talk = baton.SessionType("talk", ttl=3600, state=Talk)
 meter = talk.stream("meter", data=Count)
 tokens = talk.stream("tokens")
 echo = talk.stream("echo")

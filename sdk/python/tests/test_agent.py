@@ -12,7 +12,6 @@ import baton
 
 class Chat:
     def __init__(self, session):
-        session.open()
         self.session, self.pushes, self.outputs = session, session.pushes(after=0), []
 
     def ask(self, text, **fields):
@@ -42,7 +41,7 @@ def start_agent(cluster, tmp_path):
 def chat(cluster, start_agent, request):
     with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
         agent = start_agent()
-        chat = Chat(client.session(f"chat:{request.node.originalname}"))
+        chat = Chat(client.create(id=f"chat:{request.node.originalname}"))
         chat.agent = agent
         yield chat
         chat.session.close()
@@ -118,8 +117,7 @@ def test_large_result_of_a_tool(chat):
 
 def test_agent_through_a_kill_a_large_result_and_a_deletion(chat, cluster, start_agent, tmp_path):
     with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
-        session = client.session("turns:1")
-        session.open()
+        session = client.create(id="turns:1")
         pushes = session.pushes(after=0)
 
         def perform(method, *arguments):

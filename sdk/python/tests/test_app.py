@@ -29,7 +29,7 @@ class State(BaseModel, extra="forbid"):
 
 
 def declare(kind, *functions, state=State):
-    s = baton.SessionType("s", state=state)
+    s = baton.SessionType("s", ttl=3600, state=state)
     for function in functions:
         getattr(s, kind)(function)
     return s
@@ -207,7 +207,7 @@ async def test_authorize_gets_the_state_only_if_it_reads_it():
         ]
         assert (await peer.exchange("tag", input=""))["type"] == "miss"
         answers = [await ask("authorize_open", user) for user in ["ada", "bob", "cy", "dan", "eve"]]
-        assert answers == [{"ttl_ms": 3600_000}, {"ttl_ms": 60_000}, {"forever": True}, "error", {}]
+        assert answers == [{"ttl_ms": 3600_000}, "error", "error", "error", {}]
 
 
 async def test_reconnect_keeps_the_process_and_the_cache():
@@ -442,9 +442,9 @@ def test_invalid_declarations():
         n: int
 
     for mistake in [
-        lambda: baton.SessionType("a:b"),
-        lambda: baton.SessionType("s", state=Required),
-        lambda: baton.SessionType("s", state=dict),
+        lambda: baton.SessionType("a:b", ttl=3600),
+        lambda: baton.SessionType("s", ttl=3600, state=Required),
+        lambda: baton.SessionType("s", ttl=3600, state=dict),
         lambda: declare("call", declare),
         lambda: declare("call", tag).query(tag),
         lambda: declare("call").call(name="kv.get")(tag),

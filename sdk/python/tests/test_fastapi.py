@@ -89,7 +89,7 @@ async def test_app_passes_signals_on_and_restores_their_handlers():
     received = []
     former = signal.signal(signal.SIGTERM, handler := lambda number, _: received.append(number))
     try:
-        async with baton.serve(baton.SessionType("cart"), nodes="http://127.0.0.1:1", token="none"):
+        async with baton.serve(baton.SessionType("cart", ttl=3600), nodes="http://127.0.0.1:1", token="none"):
             signal.raise_signal(signal.SIGTERM)
         assert received == [signal.SIGTERM]
         assert signal.getsignal(signal.SIGTERM) is handler

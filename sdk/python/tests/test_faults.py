@@ -39,7 +39,7 @@ def test_lost_responses(cluster, connect, lossy_node, session_id):
     def through_proxy():
         return connect([lossy_node, cluster.urls[1]]).session(session_id)
 
-    assert through_proxy().open()
+    assert connect([lossy_node, cluster.urls[1]]).create(id=session_id).ticket
     assert through_proxy().call("add", 1) == 1
     assert through_proxy().query("count") == 1
 

@@ -68,7 +68,7 @@ def test_turn_of_the_former_release_never_gets_another_key(cluster, former_sdk, 
     with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
         sessions = {order: client.session(f"former:{order}") for order in [*orders, shared]}
         for session in sessions.values():
-            session.open()
+            client.create(id=session.id)
 
         with app():
             for order in [*orders[3:], shared]:
@@ -113,7 +113,7 @@ def test_former_release_cannot_continue_a_turn_that_has_had_a_key(cluster, forme
         sessions = {order: client.session(f"former:held-{order}") for order in orders}
         with app(trouble="1"):
             for order, session in sessions.items():
-                session.open()
+                client.create(id=session.id)
                 session.call("say", order)
                 if "approval" in order:
                     wait_for_end(session)
@@ -149,7 +149,7 @@ def test_former_release_cannot_repeat_an_effect_of_any_graph(cluster, former_sdk
     with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
         session = client.session(f"former:{graph}")
         with app(trouble="1", graph=graph):
-            session.open()
+            client.create(id=session.id)
             session.call("say", "running")
             wait_for(lambda: keys("running"))
 

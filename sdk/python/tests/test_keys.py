@@ -152,7 +152,7 @@ async def test_graphs_of_one_task_keep_their_own_turns():
 
 async def test_thread_id_is_unique_in_the_cluster_and_lasts():
     ids = []
-    type = baton.SessionType("s")
+    type = baton.SessionType("s", ttl=3600)
     agent = Agent(type, one_node(lambda state, config: ids.append(config["configurable"]["thread_id"])), history=1)
 
     @type.call

@@ -31,7 +31,7 @@ async def converse(session, text, **fields):
 
 async def in_task(function):
     """Runs a function as the task of a new session, and returns the session."""
-    s, failures = baton.SessionType("s"), []
+    s, failures = baton.SessionType("s", ttl=3600), []
     keep_checkpoints(s)
 
     @s.task(attempts=1)
@@ -305,7 +305,7 @@ async def test_delta_channel_keeps_its_order_and_refuses_pruning():
 
     await in_task(work)
     with pytest.raises(TypeError, match="delta channels"):
-        Agent(baton.SessionType("s"), builder.compile(), history=1)
+        Agent(baton.SessionType("s", ttl=3600), builder.compile(), history=1)
 
 
 async def test_conformance_suite_of_langgraph():

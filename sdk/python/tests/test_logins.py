@@ -44,8 +44,7 @@ def test_a_login_does_not_open_its_ended_session_again(connect, session_id, user
 
 def test_an_open_token_names_its_user_until_a_revocation(connect, session_id, user):
     back_end = connect()
-    session = connect(credentials=back_end.session(session_id).open_token(identity=user)).session(session_id)
-    session.open()
+    session = connect(credentials=back_end.session(session_id).open_token(identity=user)).create(id=session_id)
     assert session.call("add", 1) == 1
     assert back_end.session(session_id).revoke(user, duration=60).unreachable == []
     with pytest.raises(baton.AccessError):
@@ -55,7 +54,7 @@ def test_an_open_token_names_its_user_until_a_revocation(connect, session_id, us
 
 @pytest.mark.parametrize("cookie", [None, ""])
 def test_a_user_without_credentials_is_not_the_back_end(connect, cluster, monkeypatch, session_id, cookie):
-    connect().session(session_id).open()
+    connect().create(id=session_id)
     monkeypatch.setenv("BATON_TOKEN", cluster.token)
     monkeypatch.setenv("BATON_NODES", cluster.urls[0])
     with pytest.raises(baton.AccessError):
@@ -71,7 +70,7 @@ def test_a_missing_value_lifts_no_restriction(connect, session_id, missing):
     for request in [
         lambda: list(back_end.list("counter", identity=missing)),
         lambda: list(back_end.list("counter", tag=missing)),
-        lambda: session.open(identity=missing),
+        lambda: back_end.create(id=session_id, identity=missing),
         lambda: session.open_token(identity=missing),
         lambda: session.open_token(identity="ada", permission=missing),
     ]:
@@ -118,3 +117,13 @@ def test_pushes_go_on_with_a_new_token():
     assert reader.end_connection(end.value) == 0
     access.authorize(request := reader.begin_connection())
     assert (request.headers["Baton-Credentials"], request.headers["Last-Event-ID"]) == ("second", "7-a-b")
+
+
+def test_a_deleted_generated_id_never_returns(connect, user):
+    created = connect(credentials=user).create("counter")
+    assert created.id.startswith("counter:~") and created.ticket is None
+    assert created.call("add", 1) == 1
+    connect().session(created.id).close()
+    for client in [connect(credentials=user), connect()]:
+        with pytest.raises(baton.UnknownSessionError):
+            client.session(created.id).call("add", 1, open=True)

@@ -123,7 +123,7 @@ def test_real_nodes_relay_no_call_once_the_owners_are_known(cluster, connect, se
         learn(path, url, response)
 
     for id, url in zip(ids, cluster.urls):
-        connect([url]).session(id).open()
+        connect([url]).create(id=id)
     monkeypatch.setattr(owners, "learn", count_and_learn)
     for session in sessions * 11:
         session.call("add", 1)

@@ -82,8 +82,7 @@ def test_connection_ends_at_any_byte():
 def test_stream_gets_the_push_of_the_next_call(cluster, session_id):
     async def run():
         async with baton.AsyncBackEnd(cluster.urls, cluster.token) as client:
-            session = client.session(session_id)
-            await session.open()
+            session = await client.create(id=session_id)
             for count in range(1, 40, 2):
                 async with aclosing(session.pushes()) as events:
                     first = asyncio.ensure_future(anext(events))

@@ -20,7 +20,7 @@ class State:
     text: str = ""
 
 
-worker = baton.SessionType("worker", state=State)
+worker = baton.SessionType("worker", ttl=3600, state=State)
 notes = baton.Map("notes", str)
 attempts: list[int] = []
 

@@ -13,11 +13,12 @@ from baton._errors import _CLASS_BY_CODE
 
 
 def test_open_and_close(connect, session_id):
-    session, secret = connect().session(session_id), secrets.token_bytes(32)
-    ticket = session.open(secret=secret, ttl=60)
-    assert session.open(secret=secret) == ticket
+    client, secret = connect(), secrets.token_bytes(32)
+    session = client.create(id=session_id, secret=secret)
+    ticket = session.ticket
+    assert client.create(id=session_id, secret=secret).ticket == ticket
     with pytest.raises(baton.SessionExistsError):
-        session.open()
+        client.create(id=session_id)
     assert connect(token=ticket).session(session_id).call("add", 1) == 1
 
     session.close()
@@ -28,7 +29,7 @@ def test_open_and_close(connect, session_id):
 
 
 def test_identity(connect, session_id):
-    ticket = connect().session(session_id).open(identity="ada")
+    ticket = connect().create(id=session_id, identity="ada").ticket
     with pytest.raises(baton.AccessError, match="another user"):
         connect(token=ticket).session(session_id).query("count")
 
@@ -141,8 +142,7 @@ def test_async_client_serves_one_event_loop_after_another(cluster, session_id):
 
 
 def test_async_client_serves_the_event_loops_of_several_threads(cluster, session_id):
-    session = baton.AsyncBackEnd(cluster.urls, cluster.token).session(session_id)
-    asyncio.run(session.open())
+    session = asyncio.run(baton.AsyncBackEnd(cluster.urls, cluster.token).create(id=session_id))
 
     async def job():
         return [await session.call("add", 1) for _ in range(5)]

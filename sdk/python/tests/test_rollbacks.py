@@ -21,7 +21,7 @@ class Shop:
         self.Paid = create_model("Paid", __base__=base, kind=(Literal["paid"], "paid"))
         Order = self.Open | self.Paid
         self.orders = baton.Map("orders", Order)
-        self.type = shop = baton.SessionType("shop", state=create_model("State", order=(Order | None, None)))
+        self.type = shop = baton.SessionType("shop", ttl=3600, state=create_model("State", order=(Order | None, None)))
         self.effects = []
         self.errors = []
 

@@ -1,7 +1,6 @@
 """The test kit follows the same scenarios as real nodes; see sdk/testdata/README.md."""
 
 import asyncio
-import contextlib
 import json
 import uuid
 from pathlib import Path
@@ -24,7 +23,7 @@ class OnKit:
         self.cluster = TestCluster(self.type)
         self.tabs = {}
         if scenario.get("open", True):
-            self.session = self.cluster.open(self.type, self.id, identity="olga", ttl=scenario.get("ttlSeconds"))
+            self.session = self.cluster.open(self.type, self.id, identity="olga")
 
     async def call(self, step):
         caller = self.tabs[step["as"]] if "as" in step else self.session
@@ -34,9 +33,8 @@ class OnKit:
         await self.tabs[step["as"]].call(step["query"])
 
     async def login(self, step):
-        with pytest.raises(baton.BatonError) if step.get("hookFails") else contextlib.nullcontext():
-            self.tabs[step["login"]] = await self.cluster.login(self.type, self.id, step["login"], open=True)
-            self.session = self.cluster.session(self.type, self.id)
+        self.tabs[step["login"]] = await self.cluster.login(self.type, self.id, step["login"], open=True)
+        self.session = self.cluster.session(self.type, self.id)
 
     async def leave(self, step):
         if tab := self.tabs.get(step["leave"]):

@@ -21,7 +21,7 @@ def entry(id="a", **fields):
 
 async def run_hook(event, hook, *, data=Any, stream=None, **fields):
     """Returns the result of one run of a stream whose only hook, if any, is `hook`."""
-    room = baton.SessionType("s", state=Meter)
+    room = baton.SessionType("s", ttl=3600, state=Meter)
     talk = room.stream("talk", data=data)
     if hook:
         getattr(talk, event)(hook)
@@ -143,7 +143,7 @@ async def test_data_comes_back_or_is_refused(data, stored, change, expected):
 
 
 async def test_close_hook_cannot_send_and_its_failure_has_the_stream():
-    room = baton.SessionType("s")
+    room = baton.SessionType("s", ttl=3600)
 
     @room.stream("talk", data=Meter).close
     async def closed(tx, s, end):
@@ -164,7 +164,7 @@ async def test_close_hook_cannot_send_and_its_failure_has_the_stream():
 
 
 async def test_task_sends_with_its_checkpoint_until_the_stream_ends():
-    room = baton.SessionType("s")
+    room = baton.SessionType("s", ttl=3600)
 
     @room.task
     async def speak(t):
@@ -188,7 +188,7 @@ async def test_task_sends_with_its_checkpoint_until_the_stream_ends():
 
 
 def test_faulty_declarations_are_refused():
-    room = baton.SessionType("s")
+    room = baton.SessionType("s", ttl=3600)
     talk = room.stream("talk")
 
     async def without_stream(tx): ...

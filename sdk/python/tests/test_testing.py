@@ -25,8 +25,7 @@ async def test_library_in_memory():
 
 async def test_library_on_nodes(cluster):
     async with baton.AsyncBackEnd(cluster.urls, cluster.token) as client:
-        session = client.session("library:1")
-        await session.open()
+        session = await client.create(id="library:1")
 
         async def await_report():
             async for push in session.pushes(after=0):
@@ -42,7 +41,7 @@ class Room:
     guests: set[str] = field(default_factory=set)
 
 
-room = baton.SessionType("room", state=Room)
+room = baton.SessionType("room", ttl=3600, state=Room)
 
 
 @room.call
@@ -122,8 +121,9 @@ async def test_alarms():
 
 
 async def test_expiry():
-    cluster = TestCluster(room)
-    brief, other = cluster.open(room, "room:brief", ttl=60), cluster.open(room, "room:other")
+    note = baton.SessionType("note", ttl=60)
+    cluster = TestCluster(room, note)
+    brief, other = cluster.open(note, "note:brief"), cluster.open(room, "room:other")
     await brief.expire()
     assert (brief.closed, cluster.ids) == (True, ["room:other"])
     await cluster.advance(3600)
@@ -197,7 +197,7 @@ def test_program_that_is_missing_or_does_not_match(tmp_path, monkeypatch, script
 
 
 async def test_a_listing_follows_expel_in_the_order_of_the_calls():
-    doc = baton.SessionType("doc")
+    doc = baton.SessionType("doc", ttl=3600)
 
     @doc.call
     async def share(tx, title: str):

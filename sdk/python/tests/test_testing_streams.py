@@ -14,7 +14,7 @@ class Room:
     is_busy: bool = False
 
 
-room = baton.SessionType("room", state=Room)
+room = baton.SessionType("room", ttl=3600, state=Room)
 talk = room.stream("talk")
 postponed = []
 

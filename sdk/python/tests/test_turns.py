@@ -36,7 +36,7 @@ class App:
         self.session._driver.replace_app([self._declare(graph, options)])
 
     def _declare(self, graph, options):
-        type = baton.SessionType("s")
+        type = baton.SessionType("s", ttl=3600)
         self.agent = Agent(type, graph, **options)
 
         @type.call

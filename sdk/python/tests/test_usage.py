@@ -13,7 +13,7 @@ async def test_time_on_the_loop_is_reported_but_no_wait(monkeypatch):
     now = 0
     monkeypatch.setattr(time, "perf_counter", lambda: now)
     database = asyncio.Event()
-    type = baton.SessionType("s")
+    type = baton.SessionType("s", ttl=3600)
 
     @type.call
     async def slow(tx) -> None:
@@ -33,7 +33,7 @@ async def test_time_on_the_loop_is_reported_but_no_wait(monkeypatch):
 async def test_child_tasks_count_for_their_run(monkeypatch):
     now = 0
     monkeypatch.setattr(time, "perf_counter", lambda: now)
-    type = baton.SessionType("s")
+    type = baton.SessionType("s", ttl=3600)
 
     async def work() -> None:
         nonlocal now

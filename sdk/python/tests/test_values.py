@@ -507,7 +507,7 @@ async def test_dict_in_place_of_a_model_shows_nothing_hidden():
 @pytest.mark.parametrize("exclusion", [Field(exclude=True), Field(exclude_if=bool)])
 def test_exclusion_outside_a_model_is_refused_at_once(declare, exclusion):
     pin = declare({"pin": Annotated[str, exclusion]})
-    app = baton.SessionType("s")
+    app = baton.SessionType("s", ttl=3600)
 
     @app.query
     async def give(view) -> list[pin]:

@@ -28,7 +28,7 @@ class Counter:
     count: int = 0
 
 
-counter, table = baton.SessionType("counter", state=Counter), baton.SessionType("table")
+counter, table = baton.SessionType("counter", ttl=3600, state=Counter), baton.SessionType("table", ttl=3600)
 notes, files = baton.List("notes", str), baton.Map("files", bytes)
 
 
@@ -137,7 +137,7 @@ async def deal(tx):
 
 @table.call
 async def invite(tx, id):
-    tx.send(id, "seat", tx.sender, open=baton.NewSession(ttl=60, shared=True))
+    tx.send(id, "seat", tx.sender, open=True)
 
 
 @table.call
@@ -166,7 +166,7 @@ async def expired(tx):
     tx.send("lobby:main", "ended")
 
 
-chat = baton.SessionType("chat")
+chat = baton.SessionType("chat", ttl=3600)
 talk = chat.stream("talk")
 
 

@@ -16,7 +16,7 @@ class Price(BaseModel):
 
 
 def priced(convert):
-    cart = baton.SessionType("cart", state=Price, state_version=1)
+    cart = baton.SessionType("cart", ttl=3600, state=Price, state_version=1)
 
     @cart.migrate
     async def migrate(tx: baton.Tx[dict[str, Any]], from_version: int) -> None:
@@ -43,7 +43,7 @@ def test_migrate_cannot_store_what_no_handler_reads(result):
 
 
 def test_migrate_cannot_return_the_state():
-    cart = baton.SessionType("cart", state=Price, state_version=1)
+    cart = baton.SessionType("cart", ttl=3600, state=Price, state_version=1)
 
     @cart.migrate
     async def migrate(tx, from_version):
@@ -56,9 +56,9 @@ def test_migrate_cannot_return_the_state():
 def test_version_is_checked_and_announced():
     assert priced(int)._definition.describe()["state_version"] == 1
     with pytest.raises(ValueError, match="state_version"):
-        baton.SessionType("cart", state_version=-1)
+        baton.SessionType("cart", ttl=3600, state_version=-1)
     with pytest.raises(ValueError, match="state_version"):
-        baton.SessionType("cart").migrate(asyncio.sleep)
+        baton.SessionType("cart", ttl=3600).migrate(asyncio.sleep)
 
 
 APP = """
@@ -74,7 +74,7 @@ class Cents(BaseModel):
     cents: int = 0
 
 version = int(os.environ["VERSION"])
-price = baton.SessionType("price", state=Cents if version else Euros, state_version=version)
+price = baton.SessionType("price", ttl=3600, state=Cents if version else Euros, state_version=version)
 
 @price.call
 async def add(tx: baton.Tx[Any], n: int) -> int:
@@ -105,3 +105,27 @@ def test_nodes_migrate_once_and_keep_the_session_from_the_older_app(cluster):
         with deploy(0), pytest.raises(baton.BatonError) as raised:
             session.call("add", 1, timeout=3)
         assert raised.value.code == "no_app"
+
+
+async def test_only_migrate_may_shorten_a_ttl():
+    def define(ttl):
+        note = baton.SessionType("note", ttl=ttl, state=Price, state_version=1)
+
+        @note.call
+        async def cut(tx):
+            tx.shorten_ttl()
+
+        @note.migrate
+        async def migrate(tx, from_version):
+            tx.shorten_ttl()
+
+        return note
+
+    session = TestSession(define(60))
+    with pytest.raises(baton.BatonError, match="only migrate"):
+        await session.call("cut")
+    await session.migrate({"cents": 1}, 0)
+    await session.advance(61)
+    assert session.closed
+    with pytest.raises(ValueError, match="ttl must be"):
+        define(0)

@@ -16,7 +16,7 @@ def blocking(session: baton.Session) -> int:
 
 async def awaitable(session: baton.AsyncSession) -> str:
     session.close()  # type: ignore[unused-coroutine]
-    return await session.open(ttl=60)
+    return await session.open_token(ttl=60)
 
 
 @dataclass
@@ -24,7 +24,7 @@ class Cart:
     total: int = 0
 
 
-cart, plain = baton.SessionType("cart", state=Cart), baton.SessionType("plain")
+cart, plain = baton.SessionType("cart", ttl=3600, state=Cart), baton.SessionType("plain", ttl=3600)
 prices = baton.Map("prices", int)
 
 

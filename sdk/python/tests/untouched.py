@@ -74,7 +74,7 @@ async def use_package():
     from baton.langgraph import Agent
     from baton.testing import TestSession
 
-    room = baton.SessionType("room", state=State, state_version=1)
+    room = baton.SessionType("room", ttl=3600, state=State, state_version=1)
     items = baton.Map("items", Item)
     agent = Agent(room, compile_graph())
 

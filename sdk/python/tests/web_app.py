@@ -16,7 +16,7 @@ class Cart:
     count: int = 0
 
 
-cart = baton.SessionType(os.environ["TYPE"], state=Cart, state_version=VERSION)
+cart = baton.SessionType(os.environ["TYPE"], ttl=3600, state=Cart, state_version=VERSION)
 
 
 @cart.call

@@ -17,6 +17,7 @@ import {
   defineSession,
   type FailedWork,
   type LoginHooks,
+  type MigrationTx,
   type SessionType,
   shape,
   task,
@@ -41,11 +42,14 @@ export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<
   tools?: ToolSet
   /** An answer fails if no tool returns and the answer does not end for so long, with its wait for memory. The default is ten minutes. */
   timeoutMs?: number
+  /** As in `defineSession`. The default is 'never'. */
+  ttlSeconds?: number | 'never'
   /** Your own fields, collections and handlers, as in `defineSession`. */
   state?: S
   stateVersion?: number
   collections?: C
-  migrate?: (tx: Tx<Record<string, any>, NoInfer<C>>, from: number) => unknown
+  onCreate?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>) => unknown
+  migrate?: (tx: MigrationTx<NoInfer<C>>, from: number) => unknown
   calls?: Calls & Record<string, Handler<Tx<ChatState<NoInfer<S>>, NoInfer<C>>, any, any>>
   queries?: Queries & Record<string, Handler<View<ChatState<NoInfer<S>>, NoInfer<C>>, any, any>>
   /** Runs for a message of your handlers that has had no effect. */
@@ -95,7 +99,7 @@ export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<
 
 /**
  * Declares a session type that holds one chat. `respond` returns the result of `streamText`. It runs for each request of a page, and
- * again after a crash. By default the user ada may open and use the chats `TYPE:ada:…`, which never expire. It throws a TypeError if
+ * again after a crash. By default the user ada may open and use the chats `TYPE:ada:…`. It throws a TypeError if
  * one of your fields, collections or handlers has a name that the chat needs.
  */
 export function defineChat<S extends object = {}, C extends Record<string, Collection> = {}, Calls = {}, Queries = {}>(
@@ -107,6 +111,7 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
     history = 50,
     tools,
     timeoutMs = 600_000,
+    ttlSeconds = 'never',
     onRequest,
     onFailure,
     ...own
@@ -116,7 +121,7 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
   if (!(timeoutMs > 0 && timeoutMs <= 86_400_000))
     throw new RangeError('timeoutMs is a number of milliseconds, up to a day')
   const unknown = Object.keys(own).find(
-    key => !/^(authorize|authorizeOpen|state|stateVersion|migrate|collections|calls|queries)$/.test(key),
+    key => !/^(authorize|authorizeOpen|state|stateVersion|onCreate|migrate|collections|calls|queries)$/.test(key),
   )
   if (unknown) throw new TypeError(`a chat has no option "${unknown}"`)
   const calls = callsOf(new Requests(onRequest as any))
@@ -124,13 +129,12 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
 
   return defineSession({
     ...own,
+    ttlSeconds,
     state: merge('field', state, own.state),
     collections: merge('collection', collections, own.collections),
     calls: merge('call', calls, own.calls),
     queries: merge('query', queries, own.queries),
-    authorizeOpen:
-      own.authorizeOpen ??
-      (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`) && { ttlSeconds: 'never' }),
+    authorizeOpen: own.authorizeOpen ?? (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`)),
     authorize: own.authorize ?? (({ user, opener }) => user === opener && 'close'),
     inputs: { answer: shape<string>() },
     alarms: {

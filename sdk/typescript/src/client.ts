@@ -11,11 +11,13 @@ export { BatonError } from './client/errors.js'
 export type { Credentials } from './client/login.js'
 export type { Membership } from './client/page.js'
 export {
-  type OpenOptions,
+  type CreateOptions,
+  type JoinOptions,
   type RequestOptions,
   type Revoked,
   type RevokeOptions,
   Session,
+  type TicketOptions,
   type WriteOptions,
 } from './client/session.js'
 export type { Presence, Sender } from './client/signals.js'
@@ -43,7 +45,7 @@ export interface ConnectOptions extends ClientOptions {
    * A function that returns the user's token, such as a JWT or an open token, or else a fixed token; under `baton dev` a user's name.
    * Missing or empty credentials mean an anonymous user.
    *
-   * The function gets the session's id, or '' for `list`. A handle calls it once when it begins to connect, again if a node refuses
+   * The function gets the session's id, or '' for `list` and for `create` with a type. A handle calls it once when it begins to connect, again if a node refuses
    * the token, and again after a pause if the function fails. If a token names another user than the first, the client logs out.
    */
   credentials?: Credentials
@@ -80,7 +82,7 @@ export class Client extends BaseClient {
     this.shared = { ...this.shared, login: new Login(credentials) }
   }
 
-  /** Returns a handle that uses a ticket from `open`. It throws a TypeError for an invalid ticket. */
+  /** Returns a handle that uses a ticket from `create`. It throws a TypeError for an invalid ticket. */
   resume<T extends AnyType = AnyType>(ticket: string): Session<T> {
     return new Session(this.shared, readTicket(ticket).id, { ticket })
   }

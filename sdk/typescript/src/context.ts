@@ -130,16 +130,12 @@ export interface Live<D extends Declared = Undeclared> extends Signaller<D['sign
 
 /** The session that a message opens. */
 export interface NewSession {
-  /** It expires after it has been unused for so long: 90 days at most, or 'never'. The default is an hour. */
-  ttlSeconds?: number | 'never'
   /** The user to whom it belongs. */
   identity?: string
-  /** Lets in other users than `identity`, and several clients in Go at once. */
-  shared?: boolean
 }
 
 export interface SendOptions {
-  /** Opens the receiver if it does not exist. */
+  /** Opens the receiver if it does not exist, unless its id is from `create`. */
   open?: boolean | NewSession
 }
 
@@ -210,6 +206,12 @@ export interface Listing {
   order?: number
   /** Up to 1 KiB of JSON. Whoever may list one of the tags can read it. */
   summary?: unknown
+}
+
+/** The transaction of `migrate`. */
+export type MigrationTx<C = {}, D extends Declared = Declared> = Tx<Record<string, any>, C, D> & {
+  /** Gives the session the `ttlSeconds` of its type, even if its own TTL is longer. */
+  shortenTTL(): void
 }
 
 /** One attempt of a task. It runs beside the session, which may change between any two of its reads. */

@@ -1,5 +1,16 @@
 import { Collection } from './collections.js'
-import type { Caller, Declared, FailedWork, Live, Member, TaskContext, TaskOutcome, Tx, View } from './context.js'
+import type {
+  Caller,
+  Declared,
+  FailedWork,
+  Live,
+  Member,
+  MigrationTx,
+  TaskContext,
+  TaskOutcome,
+  Tx,
+  View,
+} from './context.js'
 import { type LoginHooks, loginHooksOf } from './login.js'
 import { checkName } from './protocol.js'
 import { type Accepted, isSchema, type Parsed, type Schema, type Schemas } from './schema.js'
@@ -125,6 +136,15 @@ export interface Declarations<
   tasks: InputsOf<Inputs, Tasks>
 }
 
+/** The part of a definition that says how long its sessions live. */
+export interface Lifetime {
+  /**
+   * A session expires when nobody has used it for so long, whoever has opened it: a second to 90 days, or 'never'. An existing session
+   * gets a longer TTL when it is next used, and a shorter one only by `tx.shortenTTL()` in `migrate`.
+   */
+  ttlSeconds: number | 'never'
+}
+
 /** The parts of a definition that determine the types of `tx` and `view`. */
 export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
   /** The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. */
@@ -153,9 +173,17 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
 
 /** The hooks of a definition, whose transactions have the type `Context`. Each takes effect once. */
 export interface Hooks<Context> {
-  /** Runs when a member's first tab attaches, before its calls. If it throws, nothing is changed, and `onLeave` will not run for that member. */
+  /**
+   * Runs once for each new session, whoever opens it, before `authorize` and all other handlers. `tx.identity` is the opener. If it
+   * throws, requests fail with `upgrade_failed`, and it is retried. It never runs for a session that is older than the hook.
+   */
+  onCreate?: (tx: Context) => unknown
+  /**
+   * Runs when a member's first tab joins, before its calls. `tx.members` has the member already. If it throws, the member is refused:
+   * the join and its calls fail with the AppError, or with `permission_denied` after any other error.
+   */
   onJoin?: (tx: Context, member: Member) => unknown
-  /** Runs when a member's last tab has detached, or has been without a connection for three seconds. */
+  /** Runs when a member's last tab has left, or has been without a connection for three seconds, and its streams have closed. */
   onLeave?: (tx: Context, member: Member) => unknown
   /** Runs when the session's TTL has passed. The session then ends, unless the hook sets an alarm or starts a task. */
   onExpiry?: (tx: Context) => unknown
@@ -178,7 +206,7 @@ export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, T
    * Converts a session of the lower version `from`, once and in one commit, before any other handler gets it. `tx.state` has the
    * fields as they are stored, without defaults; `delete` removes one. If it throws, requests fail with `upgrade_failed`, and it is retried.
    */
-  migrate?: (tx: Tx<Record<string, any>, C, D>, from: number) => unknown
+  migrate?: (tx: MigrationTx<C, D>, from: number) => unknown
   calls?: Calls & Handlers<Tx<S, C, D>>
   queries?: Queries & Handlers<View<S, C, D>>
   alarms?: { [Name in Alarms]: Alarm<Tx<S, C, D>, NoInfer<InputOf<Inputs, Name>>> }
@@ -290,15 +318,16 @@ export interface Types {
   streams: any
 }
 
-const hookNames = ['onJoin', 'onLeave', 'onExpiry', 'onFailure'] as const
+const hookNames = ['onCreate', 'onJoin', 'onLeave', 'onExpiry', 'onFailure'] as const
 
 /** The result of `defineSession`. Pass it to `serve`, and its type to `client.session`. */
 export class SessionType<T extends Types = Types> {
   /** Exists only for the compiler. */
   declare readonly types: T
+  readonly ttlSeconds: number | 'never'
   readonly shape: StateShape
   readonly stateVersion: number
-  readonly migrate: ((tx: Tx<any>, from: number) => unknown) | undefined
+  readonly migrate: ((tx: any, from: number) => unknown) | undefined
   readonly collections: ReadonlyMap<string, Collection>
   /** Undefined if any topic may be pushed. */
   readonly topics: ReadonlyMap<string, Schema> | undefined
@@ -319,6 +348,7 @@ export class SessionType<T extends Types = Types> {
   readonly beforeHandler: ((tx: Tx<any>) => void) | undefined
 
   constructor(definition: Record<string | symbol, any>) {
+    this.ttlSeconds = definition.ttlSeconds
     this.shape = new StateShape(definition.state ?? {})
     this.stateVersion = definition.stateVersion ?? 0
     this.migrate = definition.migrate
@@ -346,6 +376,15 @@ export class SessionType<T extends Types = Types> {
     this.#checkVersion()
     this.#checkNames()
     this.#checkLiveCode()
+    this.#checkTTL()
+  }
+
+  #checkTTL(): void {
+    const { ttlSeconds } = this
+    if (ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 1 && ttlSeconds <= 90 * 86_400))
+      throw new TypeError(
+        `set ttlSeconds to how long a session lives after its last use: a whole number up to 90 days, or 'never', not ${ttlSeconds}`,
+      )
   }
 
   #checkVersion(): void {
@@ -392,7 +431,7 @@ const reservedNames = new Set(
   (
     'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
     'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint output call ' +
-    'stream streams setListing'
+    'stream streams setListing shortenTTL'
   ).split(' '),
 )
 
@@ -425,7 +464,7 @@ function indexSchemas(noun: string, schemas: Schemas = {}): Map<string, Schema> 
   return new Map(Object.entries(schemas))
 }
 
-/** Declares a type of session. It throws a TypeError for an invalid name, or a default that is not JSON. */
+/** Declares a type of session. It throws a TypeError for an invalid name or TTL, or a default that is not JSON. */
 export function defineSession<
   S extends object = {},
   C extends Record<string, Collection> = {},
@@ -457,7 +496,8 @@ export function defineSession<
     StreamNames,
     StreamOptions,
     Streams
-  >,
+  > &
+    Lifetime,
 ): SessionType<{
   state: S
   collections: C

@@ -18,6 +18,7 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
       if (!(type instanceof SessionType))
         throw new TypeError(`"${name}" is not a result of defineSession: write serve({ cart })`)
       return {
+        ttl_s: type.ttlSeconds,
         calls: describe(type.calls, access),
         queries: describe(type.queries, access),
         alarms: describe(type.alarms, () => ({})),
@@ -33,6 +34,7 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
         ...(type.memory && { memory: hasLiveMemory(type) ? 'live' : 'cache' }),
         ...(type.logins.authorize && { authorize: true }),
         ...(type.logins.authorizeOpen && { authorize_open: true }),
+        ...(type.hooks.onCreate && { on_create: true }),
         ...(type.hooks.onJoin && { on_join: true }),
         ...(type.hooks.onLeave && { on_leave: true }),
         ...(type.hooks.onExpiry && { on_expiry: true }),

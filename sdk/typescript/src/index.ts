@@ -19,6 +19,7 @@ export type {
   Listing,
   Live,
   Member,
+  MigrationTx,
   NewSession,
   Recipient,
   TaskContext,

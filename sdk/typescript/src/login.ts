@@ -45,11 +45,10 @@ export interface LoginHooks<S, C> {
    */
   authorize?: (login: Login<S, C>) => Answer<Permission>
   /**
-   * Returns whether a user may open a session that does not exist. With true, the session expires when it has been unused
-   * for an hour; `ttlSeconds` is 1 to 90 days, or 'never'. The user becomes its `opener`, and then `authorize` runs.
-   * Without this hook no login opens a session.
+   * Returns whether a user may open a session that does not exist, by `client.create` or with `open: true`. The user becomes its
+   * `opener`, and then `onCreate` and `authorize` run. Without this hook no login opens a session.
    */
-  authorizeOpen?: (applicant: Applicant) => Answer<true | { ttlSeconds: number | 'never' }>
+  authorizeOpen?: (applicant: Applicant) => Answer<true>
 }
 
 /** Returns the hooks of a definition. It throws a TypeError if they are invalid. */
@@ -88,7 +87,7 @@ export async function runLogin(
     claims: parseExactly(run.claims ?? '{}'),
     signal: cancellation.signal,
   }
-  if (run.kind === 'authorize_open') return openReply(await type.logins.authorizeOpen?.(applicant))
+  if (run.kind === 'authorize_open') return openReply(type, await type.logins.authorizeOpen?.(applicant))
 
   let state: object | undefined,
     lacksState = false
@@ -125,12 +124,8 @@ function permissionReply(permission: unknown): object {
   throw new TypeError(`authorize must return 'listen', 'call', 'close' or false, not ${JSON.stringify(permission)}`)
 }
 
-function openReply(answer: unknown): object {
+function openReply({ ttlSeconds }: SessionType, answer: unknown): object {
   if (!answer) return {}
-  const ttl = answer === true ? 3600 : (answer as { ttlSeconds?: unknown }).ttlSeconds
-  if (ttl === 'never') return { forever: true }
-  if (typeof ttl === 'number' && ttl >= 1 && ttl <= 90 * 86400) return { ttl_ms: ttl * 1000 }
-  throw new TypeError(
-    `authorizeOpen must return true, false, or { ttlSeconds } with 1 to 90 days or 'never', not ${JSON.stringify(answer)}`,
-  )
+  if (answer === true) return ttlSeconds === 'never' ? { forever: true } : { ttl_ms: ttlSeconds * 1000 }
+  throw new TypeError(`authorizeOpen must return true or false, not ${JSON.stringify(answer)}: the type has ttlSeconds`)
 }

@@ -30,9 +30,8 @@ export function messagesTo(
   )
 }
 
-function encodeOpen({ ttlSeconds, identity, shared }: NewSession): object {
-  if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds > 0)) {
-    throw new InvalidValueError("ttlSeconds is a positive whole number, or 'never'")
-  }
-  return { ttl_s: ttlSeconds, identity, shared }
+function encodeOpen(session: NewSession): object {
+  if ('ttlSeconds' in session)
+    throw new InvalidValueError("remove ttlSeconds from open: the receiver's type sets its TTL")
+  return { identity: session.identity, shared: true }
 }

@@ -63,6 +63,7 @@ export interface RunMessage extends Work {
     | 'alarm'
     | 'task_result'
     | 'failure'
+    | 'create'
     | 'join'
     | 'leave'
     | 'expiry'

@@ -39,7 +39,7 @@ export function useQuery<T extends AnyType, Name extends keyof Queries<T> & stri
 
 const nobody: readonly never[] = Object.freeze([])
 
-/** Returns the presence of the session's other tabs. Show this tab's with `session.setPresence`. `session` is as for `useQuery`. */
+/** Returns the presence of the session's other tabs. Show this tab's with `useMembership` and `session.setPresence`. `session` is as for `useQuery`. */
 export function usePresence<T extends AnyType>(session: Session<T> | undefined): readonly Presence<PresenceOf<T>>[] {
   const presence = useMemo(() => {
     let others: readonly Presence<PresenceOf<T>>[] = nobody
@@ -62,14 +62,19 @@ const noMember: Membership = Object.freeze({ isMember: false, error: undefined }
 
 /**
  * Makes the page a member of the session while the component is mounted. Several components may do so with one handle. A viewer
- * gets the error `permission_denied`, and can use the other hooks. `session` is as for `useQuery`.
+ * gets the error `permission_denied`, and a user whom `onJoin` refuses gets that hook's error. Both can use the other hooks. `session` is as for `useQuery`.
  */
 export function useMembership<T extends AnyType>(session: Session<T> | undefined): Membership {
   const membership = useMemo(() => {
     let last = noMember
     const subscribe = (notify: () => void) => {
-      const stops = session ? [session.watch(notify), session.join()] : []
-      return () => stops.forEach(stop => stop())
+      const unmounted = new AbortController()
+      const unwatch = session?.watch(notify)
+      session?.join({ signal: unmounted.signal, wait: false }).catch(() => {}) // `membership` has the error of a logout
+      return () => {
+        unwatch?.()
+        unmounted.abort()
+      }
     }
     const read = () => {
       const next = session?.membership ?? noMember

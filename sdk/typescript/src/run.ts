@@ -135,6 +135,8 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>, streams: Run
       return dropReply(found(type.tasks.get(name)).options?.done?.(tx, taskOutcome(key, run.input, run.error)))
     case 'failure':
       return dropReply(found(hooks.onFailure)(tx, failedWork(run, found(run.error), streams)))
+    case 'create':
+      return dropReply(found(hooks.onCreate)(tx))
     case 'join':
       return dropReply(found(hooks.onJoin)(tx, memberOf(run.member!)))
     case 'leave':
@@ -259,6 +261,7 @@ export function encodeResult(id: number, { reply, changes, effects }: Success): 
   if (effects.advance) text += ',"advance":true'
   if (effects.expel) text += `,"expel":[${effects.expel}]`
   if (effects.listing) text += `,"listing":${effects.listing}`
+  if (effects.shortenTTL) text += ',"shorten_ttl":true'
   if (effects.close) text += ',"close":true'
   return text + '}'
 }

@@ -41,6 +41,7 @@ export interface Effects {
   expel?: string[]
   listing?: string
   close?: true
+  shortenTTL?: true
   advance?: true
   /** The node is to drop the result, and to run the hook again. */
   later?: true
@@ -255,6 +256,12 @@ export class Transaction implements TxMembers<object> {
   close(): void {
     this.#checkWritable()
     this.#effects.close = true
+  }
+
+  shortenTTL(): void {
+    this.#checkWritable()
+    if (this.#run.kind !== 'migrate') throw new InvalidValueError('only migrate can shorten the TTL')
+    this.#effects.shortenTTL = true
   }
 
   #push(to: string, topic: string, value: unknown): void {

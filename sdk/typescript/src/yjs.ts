@@ -23,6 +23,8 @@ export interface YMemory {
 
 /** `Context` is the type of the session's transactions. */
 export interface YDocOptions<Context = Tx<any>> {
+  /** As in `defineSession`. The default is 'never'. */
+  ttlSeconds?: number | 'never'
   /** A change fails with `document_full` if `Y.encodeStateAsUpdate` would exceed it afterwards. The default and maximum is 10 MiB. */
   maxBytes?: number
   /**
@@ -91,6 +93,7 @@ export function defineYDoc<
   streams: StreamTypes<Streams>
 }>
 export function defineYDoc({
+  ttlSeconds = 'never',
   maxBytes = documentBytesMax,
   gc,
   minSchemaVersion = 0,
@@ -127,7 +130,7 @@ export function defineYDoc({
     definition[part] = { ...definition[part], ...members }
   }
   if (gc === false) Object.assign(definition, { [beforeHandler]: markVersions })
-  return defineSession({ ...definition, memory: view => loadReplica(view as DocView, rules) })
+  return defineSession({ ...definition, ttlSeconds, memory: view => loadReplica(view as DocView, rules) })
 }
 
 /**

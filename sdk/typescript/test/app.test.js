@@ -12,6 +12,7 @@ test('a handler that throws leaves no change in the cache', async t => {
   const { peer, lines } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       state: { items: [] },
       calls: {
         async fail(tx) {
@@ -37,6 +38,7 @@ test('overlapping runs have their own copies of the state', async t => {
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       state: { items: [] },
       calls: {
         async add(tx, item) {
@@ -65,6 +67,7 @@ test('the cache holds the values of put, and a kept tx cannot change them', asyn
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       state: { items: [] },
       calls: {
         add(tx) {
@@ -91,6 +94,7 @@ test('only changed fields are written', async t => {
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       state: { a: 0, b: [], c: 0, d: 0 },
       calls: {
         change({ state }) {
@@ -110,7 +114,11 @@ test('only changed fields are written', async t => {
 test('__proto__ is an ordinary name', async t => {
   const { peer } = await connectApp(
     t,
-    defineSession({ state: { ['__proto__']: { n: 0 } }, calls: { ['__proto__']: tx => ++tx.state['__proto__'].n } }),
+    defineSession({
+      ttlSeconds: 3600,
+      state: { ['__proto__']: { n: 0 } },
+      calls: { ['__proto__']: tx => ++tx.state['__proto__'].n },
+    }),
   )
   assert.deepEqual(Object.keys(peer.hello.types.s.calls), ['__proto__'])
   const { put } = await peer.exchange('__proto__', { state: { ['__proto__']: { n: 4 } }, next: 'v2' })
@@ -120,7 +128,7 @@ test('__proto__ is an ordinary name', async t => {
 })
 
 test('large results are split into batches, or refused', async t => {
-  const { peer } = await connectApp(t, defineSession({ calls: { text: (_, n) => '€'.repeat(n) } }))
+  const { peer } = await connectApp(t, defineSession({ ttlSeconds: 3600, calls: { text: (_, n) => '€'.repeat(n) } }))
   peer.send(...[1, 1, 2e6, 2e6, 3e6].map(input => peer.run('text', { input, state: {} })))
   for (const ids of [[1, 2], [3], [4]])
     assert.deepEqual(
@@ -136,6 +144,7 @@ test('isolated runs execute one at a time, after `started`, and a cancelled run 
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       calls: {
         hang: () =>
           new Promise(() => {
@@ -166,7 +175,10 @@ test('isolated runs execute one at a time, after `started`, and a cancelled run 
 
 test('an isolated task runs without other suspect tasks', async t => {
   const end = gate()
-  const { peer } = await connectApp(t, defineSession({ tasks: { wait: task(() => end), quick: task(() => 1) } }))
+  const { peer } = await connectApp(
+    t,
+    defineSession({ ttlSeconds: 3600, tasks: { wait: task(() => end), quick: task(() => 1) } }),
+  )
   const start = (id, name, fields) => {
     peer.send({ type: 'task', id, session: 's:1', name, attempt: 2, ...fields })
     return peer.receive()
@@ -188,6 +200,7 @@ test('a lost connection aborts its runs, and the app reconnects with its cache',
   const { node, peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       state: { n: 0 },
       calls: {
         wait: tx =>
@@ -210,6 +223,7 @@ test('reports of a task wait for their acks, also if the task does not', async t
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       calls: { other: () => 1 },
       tasks: {
         count: task(t => {
@@ -233,7 +247,7 @@ test('a call of a task follows its outputs, and rejects with the error of the re
     t.emit(1)
     return [await t.call('note', 'a'), await t.call('note', 'b').catch(e => e.code)]
   })
-  const { peer } = await connectApp(t, defineSession({ calls: { note: () => {} }, tasks: { work } }))
+  const { peer } = await connectApp(t, defineSession({ ttlSeconds: 3600, calls: { note: () => {} }, tasks: { work } }))
   peer.send({ type: 'task', id: 100, session: 's:1', name: 'work', attempt: 1 })
   assert.equal((await peer.receive()).type, 'emit')
   peer.send({ type: 'ack', id: 100 })
@@ -251,7 +265,7 @@ test('a leaving app finishes its tasks', async t => {
   const finish = gate()
   const { peer, app } = await connectApp(
     t,
-    defineSession({ calls: { other: () => 1 }, tasks: { slow: () => finish } }),
+    defineSession({ ttlSeconds: 3600, calls: { other: () => 1 }, tasks: { slow: () => finish } }),
     { graceMs: 60_000 },
   )
   const closed = app.close()
@@ -277,7 +291,7 @@ for (const [cause, cutOff] of Object.entries({
       returned.open()
       return 'cut off'
     }
-    const { peer, app } = await connectApp(t, defineSession({ tasks: { patient } }))
+    const { peer, app } = await connectApp(t, defineSession({ ttlSeconds: 3600, tasks: { patient } }))
     const sent = []
     peer.socket.on('message', data => sent.push(...JSON.parse(data)))
     peer.send({ type: 'task', id: 100, session: 's:1', name: 'patient', attempt: 1 })
@@ -294,7 +308,7 @@ for (const [cause, cutOff] of Object.entries({
 
 test('the app connects to the announced nodes, and once to a node with two addresses', async t => {
   const [a, b, alias] = [await listen(t), await listen(t), await listen(t)]
-  startApp(t, { s: defineSession({}) }, [a.url, alias.url])
+  startApp(t, { s: defineSession({ ttlSeconds: 3600 }) }, [a.url, alias.url])
   const first = await (
     await a.accept()
   ).greet('a', [
@@ -309,7 +323,10 @@ test('the app connects to the announced nodes, and once to a node with two addre
 
 test('an app that reaches a cluster and its restored copy serves only the copy', async t => {
   const [former, restored] = [await listen(t), await listen(t)]
-  const { lines } = startApp(t, { s: defineSession({ calls: { one: () => 1 } }) }, [former.url, restored.url])
+  const { lines } = startApp(t, { s: defineSession({ ttlSeconds: 3600, calls: { one: () => 1 } }) }, [
+    former.url,
+    restored.url,
+  ])
   const greetAsFormer = async () => (await former.accept()).greet('n1', [], { cluster: 'aa', epoch: '9' })
   const first = await greetAsFormer()
   await first.exchange('one', { state: {} })
@@ -332,7 +349,7 @@ test('an app that reaches a cluster and its restored copy serves only the copy',
 
 test('an app returns to a restored cluster that was away when its original came up', async t => {
   const [former, restored] = [await listen(t), await listen(t)]
-  startApp(t, { s: defineSession({ calls: { one: () => 1 } }) }, [former.url, restored.url])
+  startApp(t, { s: defineSession({ ttlSeconds: 3600, calls: { one: () => 1 } }) }, [former.url, restored.url])
   const greetAsRestored = async () =>
     (await restored.accept()).greet('n1', [], { cluster: 'bb', epoch: '1800000000000000' })
   const before = await greetAsRestored()
@@ -348,7 +365,7 @@ test('an app returns to a restored cluster that was away when its original came 
 
 test('an app that was given an https URL connects to no announced http URL', async t => {
   const [a, plain, listed] = [await listen(t), await listen(t), await listen(t)]
-  const { lines } = startApp(t, { s: defineSession({ calls: { one: () => 1 } }) }, [
+  const { lines } = startApp(t, { s: defineSession({ ttlSeconds: 3600, calls: { one: () => 1 } }) }, [
     'https://127.0.0.1:1',
     a.url,
     listed.url,
@@ -377,7 +394,7 @@ test('a refusal is logged once, and retried', async t => {
   const node = await listen(t, {
     verifyClient: (_, respond) => respond(refusals-- <= 0, 401, '{"code":"not_authorised","message":"unknown token"}'),
   })
-  const { started, lines } = startApp(t, { s: defineSession({}) }, node.url)
+  const { started, lines } = startApp(t, { s: defineSession({ ttlSeconds: 3600 }) }, node.url)
   await (await node.accept()).greet()
   await started
   assert.deepEqual(lines, [
@@ -387,7 +404,7 @@ test('a refusal is logged once, and retried', async t => {
 })
 
 test('invalid arguments are refused', async () => {
-  const s = defineSession({}),
+  const s = defineSession({ ttlSeconds: 3600 }),
     options = { nodes: 'http://127.0.0.1:1', token: 'a' }
   await assert.rejects(serve({ s }, { ...options, nodes: '' }), /no nodes/)
   await assert.rejects(serve({ s }, { ...options, nodes: 'host:7400' }), /invalid node URL/)
@@ -395,8 +412,8 @@ test('invalid arguments are refused', async () => {
   await assert.rejects(serve({ s }, { ...options, token: undefined }), /no token: set token/)
   await assert.rejects(serve(s, options), /serve\(\{ cart \}\)/)
   await assert.rejects(serve({ 'a:b': s }, options), /invalid session type/)
-  assert.throws(() => defineSession({ calls: { all }, queries: { all } }), /both a call and a query/)
-  assert.throws(() => defineSession({ queries: { 'kv.get': all } }), /Baton's own/)
+  assert.throws(() => defineSession({ ttlSeconds: 3600, calls: { all }, queries: { all } }), /both a call and a query/)
+  assert.throws(() => defineSession({ ttlSeconds: 3600, queries: { 'kv.get': all } }), /Baton's own/)
 })
 
 test('the cache is bounded in versions and bytes', () => {
@@ -422,6 +439,7 @@ test('an integer that a handler in another language has stored is neither rounde
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       state: { order: { id: 0, count: 0 } },
       calls: {
         count: tx => void tx.state.order.count++,

@@ -21,11 +21,8 @@ async function script(t, responses, options) {
     t.after(() => server.close().closeAllConnections())
     nodes.push(`http://127.0.0.1:${server.address().port}`)
   }
-  return {
-    requests,
-    nodes,
-    session: backEnd({ nodes, token: 'token', attemptTimeoutMs: 60_000, ...options }).session('cart:a/b'),
-  }
+  const client = backEnd({ nodes, token: 'token', attemptTimeoutMs: 60_000, ...options })
+  return { requests, nodes, client, session: client.session('cart:a/b') }
 }
 
 const json = (status, body) => response => response.writeHead(status).end(JSON.stringify(body))
@@ -90,16 +87,25 @@ test('a deadline or a signal ends a request', async t => {
   await assert.rejects(session.call('add', 1, { signal: AbortSignal.timeout(20) }), { name: 'TimeoutError' })
 })
 
-test('open repeats its secret', async t => {
-  const { session, requests } = await script(t, [reset, json(200, { ticket: 'T' })])
-  assert.deepEqual([await session.open(), session.ticket], ['T', 'T'])
+test('create repeats its secret', async t => {
+  const { client, requests } = await script(t, [reset, json(200, { ticket: 'T' })])
+  assert.equal((await client.create({ id: 's' })).ticket, 'T')
   assert.equal(atob(JSON.parse(requests[0].body).secret).length, 32)
   assert.equal(requests[1].body, requests[0].body)
 })
 
+test('the retries of a create with a type have one random key, from which the node derives the id', async t => {
+  const { client, requests } = await script(t, [reset, json(201, { id: 'cart:~1', ticket: 'T' })])
+  const session = await client.create('cart')
+  assert.deepEqual([session.id, session.ticket, requests[0].url], ['cart:~1', 'T', '/v1/sessions?type=cart'])
+  assert.match(requests[0].headers['idempotency-key'], /^[0-9a-f]{32}$/)
+  assert.equal(requests[1].headers['idempotency-key'], requests[0].headers['idempotency-key'])
+  await assert.rejects(client.create('cart', { ttlSeconds: 60 }), /has no option ttlSeconds/)
+})
+
 test('the retries of an open or a close have its key', async t => {
-  const { session, requests } = await script(t, [reset, json(201, { ticket: 'T' }), reset, json(204)])
-  await session.open()
+  const { client, session, requests } = await script(t, [reset, json(201, { ticket: 'T' }), reset, json(204)])
+  await client.create({ id: 's' })
   await session.close()
   const [open, , close] = requests.map(r => r.headers['idempotency-key'])
   assert.ok(open && close && open !== close)
@@ -146,7 +152,7 @@ test('a missing value never gives more rights', async t => {
     assert.throws(() => backEnd({ credentials: missing }), /takes no credentials/)
     assert.throws(() => connect({ nodes, token: missing }), /takes no token/)
     await assert.rejects(backEnd().list('cart', { identity: missing }).next(), /identity is empty/)
-    await assert.rejects(session.open({ identity: missing }), /identity is empty/)
+    await assert.rejects(backEnd().create('cart', { identity: missing }), /identity is empty/)
     await assert.rejects(session.openToken({ identity: 'ada', permission: missing }), /permission is empty/)
   }
   assert.throws(() => connect(), /set nodes/)

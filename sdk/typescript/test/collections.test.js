@@ -12,8 +12,8 @@ test('collections in the test kit', async () => {
 })
 
 test('a collection cannot hide a member of tx', () => {
-  assert.throws(() => defineSession({ collections: { state: list() } }), /rename the collection/)
-  assert.throws(() => defineSession({ collections: { notes: [] } }), /not a result of list/)
+  assert.throws(() => defineSession({ ttlSeconds: 3600, collections: { state: list() } }), /rename the collection/)
+  assert.throws(() => defineSession({ ttlSeconds: 3600, collections: { notes: [] } }), /not a result of list/)
 })
 
 test('a cancelled run stops reading, and the app continues', async t => {

@@ -16,6 +16,7 @@ function add(tx, n) {
 }
 
 export const counter = defineSession({
+  ttlSeconds: 3600,
   state: { count: 0 },
   collections: { notes: list(), files: map.ofBytes() },
   calls: {
@@ -82,13 +83,14 @@ export const counter = defineSession({
 })
 
 export const table = defineSession({
+  ttlSeconds: 3600,
   calls: {
     deal(tx) {
       tx.to(tx.member).push('hand', tx.members)
       tx.to({ tab: tx.member.tab }).push('dealt')
     },
     invite(tx, id) {
-      tx.send(id, { open: { ttlSeconds: 60, shared: true } }).seat(tx.sender)
+      tx.send(id, { open: true }).seat(tx.sender)
     },
     plan(tx, at) {
       tx.setAlarm('turn', { key: 'ada', at })
@@ -103,6 +105,7 @@ export const table = defineSession({
 })
 
 export const chat = defineSession({
+  ttlSeconds: 3600,
   streams: {
     talk: {
       open(tx, s, argument) {

@@ -4,6 +4,7 @@ import { counter } from './counter.js'
 import { library } from './library.js'
 
 const job = defineSession({
+  ttlSeconds: 3600,
   calls: {
     pid: () => process.pid,
     die: () => process.kill(process.pid, 'SIGKILL'),
@@ -33,6 +34,7 @@ function apply(tx, value) {
   tx.push('applied', value)
 }
 const order = {
+  ttlSeconds: 3600,
   state: { fixed: false },
   calls: {
     pay(tx) {
@@ -46,6 +48,6 @@ const order = {
   alarms: { renew: apply },
   tasks: { charge: task(() => 'receipt', { done: (tx, { result }) => apply(tx, result) }) },
 }
-const hooked = defineSession({ ...order, onFailure: (tx, failure) => tx.push('failure', failure) })
+const hooked = defineSession({ ttlSeconds: 3600, ...order, onFailure: (tx, failure) => tx.push('failure', failure) })
 
 await serve({ tally: counter, job, order: defineSession(order), hooked, library })

@@ -13,6 +13,7 @@ let titleRuns = 0,
   titleFailures = 0
 
 const doc = defineSession({
+  ttlSeconds: 3600,
   state: { title: '', readers: [], editors: [] },
   collections: { notes: list() },
   authorizeOpen: ({ id, user }) => id.startsWith(`doc:${user}-`),
@@ -83,9 +84,9 @@ export async function checkLogins(t, cluster, baton) {
   const as = user => connect({ nodes, credentials: user }),
     backEnd = connectBackEnd({ nodes, token: 'dev' })
   const handle = (t, user, id) => {
-    const session = as(user).session(id)
-    t.after(() => session.detach())
-    return session
+    const client = as(user)
+    t.after(() => client.logOut())
+    return client.session(id, { open: true })
   }
 
   await t.test('a user opens, shares, expels and lists', async t => {
@@ -132,8 +133,8 @@ export async function checkLogins(t, cluster, baton) {
 
   await t.test('a back end makes open tokens, and revokes', async t => {
     const credentials = await backEnd.session('doc:eve-1').openToken({ identity: 'eve' })
-    const eve = handle(t, credentials, 'doc:eve-1')
-    await eve.open()
+    const eve = await as(credentials).create({ id: 'doc:eve-1' })
+    await eve.join()
     assert.equal((await backEnd.revoke('eve', { forSeconds: 60 })).unreachable.length, 0)
     await assert.rejects(eve.call('rename', 'late'), { code: 'revoked' })
   })
@@ -196,7 +197,7 @@ export async function checkLogins(t, cluster, baton) {
       )
     await want(undefined, 'permission_denied', false, 'permission_denied')
     await ada.call('promote', 'kim')
-    await session.attach()
+    await session.join()
     await want('plan', undefined, true, undefined)
     await ada.call('rename', 'draft')
     await want('draft', undefined, true, undefined)

@@ -14,6 +14,7 @@ const note = (tx, ...line) => {
 const ids = view => view.members.map(member => member.id)
 
 const plain = {
+  ttlSeconds: 3600,
   state: { journal: [] },
   calls: {
     note(tx, text) {
@@ -27,6 +28,9 @@ const plain = {
     },
     send(tx, [to, name, input, options]) {
       tx.send(to, options)[name](input)
+    },
+    stay(tx) {
+      tx.setAlarm('remind', { afterMs: 3600_000 })
     },
     refuse() {
       throw new AppError('no', 'never')
@@ -50,6 +54,7 @@ const hooks = {
   onFailure: (tx, { kind, to, name, input, error }) => note(tx, kind, to, name, input, error.code),
   onExpiry(tx) {
     tx.send('room:archive', { open: true }).note(tx.state.journal.length)
+    tx.send('room:archive').stay()
   },
 }
 
@@ -102,9 +107,9 @@ export async function checkMembers(t, nodes, baton) {
     stop.abort()
     return deploy()
   })
-  async function openRoom(id, options) {
-    const room = backEnd.session(id),
-      ticket = await room.open(options)
+  async function openRoom(id) {
+    const room = await backEnd.create({ id }),
+      { ticket } = room
     const wantJournal = (...want) => untilEqual(() => room.query('journal'), want)
     return { room, ticket, wantJournal, page: () => connect({ nodes }).resume(ticket) }
   }
@@ -114,13 +119,13 @@ export async function checkMembers(t, nodes, baton) {
     await deploy(plain)
     const { room, page, wantJournal } = await openRoom('room:deploys'),
       [a, b] = [page(), page()]
-    await a.attach()
+    const leaveA = await a.join()
     const { id, members } = await a.query('who')
     assert.deepEqual(members, [id])
     await deploy({ ...plain, ...hooks })
     await wantJournal(['+', id, 1])
     await deploy()
-    await Promise.all([a.detach(), b.attach()])
+    const [, leaveB] = await Promise.all([leaveA(), b.join()])
     const called = b.call('note', 'first')
     await deploy({ ...plain, ...hooks })
     await called
@@ -133,7 +138,7 @@ export async function checkMembers(t, nodes, baton) {
       ]
     await wantJournal(...journal)
     await deploy(plain)
-    await b.detach()
+    await leaveB()
     await untilEqual(() => room.query('who'), { members: [] })
     await wantJournal(...journal)
   })
@@ -143,7 +148,7 @@ export async function checkMembers(t, nodes, baton) {
     const { room, page } = await openRoom('room:private'),
       [a, b] = [page(), page()]
     const { url } = await a.listenToken()
-    await Promise.all([a.attach(), b.attach()])
+    const leaves = await Promise.all([a.join(), b.join()])
     const { tab } = await a.query('who')
     await a.call('note', 'over HTTP', { idempotencyKey: 'k' })
     assert.deepEqual(
@@ -161,13 +166,13 @@ export async function checkMembers(t, nodes, baton) {
     for await (const chunk of (await fetch(`${url}&after=0`)).body)
       if ((events += Buffer.from(chunk)).includes('"all"')) break
     assert.doesNotMatch(events, /secret|welcome|gap/)
-    await Promise.all([a.detach(), b.detach()])
+    await Promise.all(leaves.map(leave => leave()))
   })
 
   await t.test('a tab that is closed leaves', async () => {
     const { room, ticket } = await openRoom('room:closed')
     const script = `import { connect } from '${import.meta.resolve('baton-sdk/client')}'
-      await connect({ nodes: '${nodes}' }).resume('${ticket}').attach()
+      await connect({ nodes: '${nodes}' }).resume('${ticket}').join()
       console.log('attached')
       setInterval(() => {}, 1000)`
     const tab = spawn(process.execPath, ['--input-type=module', '-e', script])
@@ -178,14 +183,16 @@ export async function checkMembers(t, nodes, baton) {
   })
 
   await t.test('an expired session runs its hook', async () => {
-    const { room } = await openRoom('room:brief', { ttlSeconds: 1 })
+    await deploy({ ...plain, ...hooks, ttlSeconds: 1 })
+    const { room } = await openRoom('room:brief')
     await room.call('note', 'last')
     await untilEqual(() => backEnd.session('room:archive').query('journal'), [[1, 'room:brief']])
+    await deploy({ ...plain, ...hooks })
   })
 
   await t.test("messages stay within the app's token, and return to onFailure", async () => {
     const { room, wantJournal } = await openRoom('room:sender'),
-      open = { ttlSeconds: 60 }
+      open = true
     await assert.rejects(room.call('send', ['counter:1', 'reset']), { code: 'permission_denied' })
     await room.call('send', ['room:new', 'note', 'early'])
     await room.call('send', ['room:new', 'note', 'hello', { open }])

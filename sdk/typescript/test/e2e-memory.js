@@ -107,8 +107,7 @@ class Game {
 
   async newPage() {
     const page = connect({ nodes: this.nodes, credentials: `user${++this.#users}`, timeoutMs }).session(this.id)
-    await page.attach()
-    return page
+    return Object.assign(page, { leave: await page.join() })
   }
 
   async join() {
@@ -118,7 +117,7 @@ class Game {
   async leaveAll() {
     const pages = [...this.pages]
     this.pages.clear()
-    await Promise.all(pages.map(page => page.detach()))
+    await Promise.all(pages.map(page => page.leave()))
   }
 
   /** Runs `work` with the back end, or with a page that joins for it. */
@@ -127,7 +126,7 @@ class Game {
     try {
       await work(caller)
     } finally {
-      if (isPage) await caller.detach()
+      if (isPage) await caller.leave()
     }
   }
 
@@ -275,7 +274,7 @@ test(`games keep their memory through the history of seed ${seed}`, { timeout: 1
   await cluster.start()
   cluster.games = ['game:1', 'game:2'].map(id => new Game(id, cluster.dev.urls))
   for (const game of cluster.games) {
-    await game.backEnd.open({ shared: true })
+    await connectBackEnd({ nodes: game.nodes, token: 'dev' }).create({ id: game.id, shared: true })
     await game.join()
   }
   for (let deck = 0; deck < decks; deck++) {

@@ -38,14 +38,16 @@ async function startCluster(t) {
   return { urls, page, baton }
 }
 
-async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSeconds, steps }) {
-  const backEnd = connectBackEnd({ nodes, token: 'dev' }).session(id),
+async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, steps }) {
+  const client = connectBackEnd({ nodes, token: 'dev' }),
+    backEnd = client.session(id),
     tabs = {},
+    leaves = {},
     pushes = {},
     stop = new AbortController()
   t.after(() => {
     stop.abort()
-    return Promise.all(Object.values(tabs).map(tab => tab.detach()))
+    return Promise.all(Object.values(leaves).map(leave => leave?.()))
   })
 
   async function follow(user, session) {
@@ -60,20 +62,20 @@ async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSe
   // The page of `baton dev` shows a session without renewing its TTL.
   const inspect = () => fetch(`${page}/session?id=${id}`)
 
-  if (open) await backEnd.open({ identity: 'olga', shared: true, ttlSeconds })
+  if (open) await client.create({ id, identity: 'olga', shared: true })
   if (steps.some(step => step.expect?.pushes?.olga)) void follow('olga', backEnd)
   return {
     call: (user, method, program) => (user ? tabs[user] : backEnd).call(method, program),
     query: (user, method) => tabs[user].query(method),
     async login(user) {
-      tabs[user] = connect({ nodes, credentials: user }).session(id)
+      tabs[user] = connect({ nodes, credentials: user }).session(id, { open: true })
       await tabs[user].query('read')
-      await tabs[user].attach().catch(error => {
+      leaves[user] = await tabs[user].join().catch(error => {
         if (error.code !== 'permission_denied') throw error // a listener is no member
       })
       void follow(user, tabs[user])
     },
-    leave: user => tabs[user].detach(),
+    leave: user => leaves[user]?.(),
     advance() {},
     advanceDuringTasks() {},
     expire() {},

@@ -31,7 +31,7 @@ async function until(what, condition) {
 
 /** The nodes and the app of `baton dev`. */
 class Cluster {
-  #pages = []
+  #clients = []
 
   static async start(t, ...flags) {
     const cluster = new Cluster()
@@ -39,7 +39,7 @@ class Cluster {
     const child = spawn(bin, command, { cwd: pathOf('.'), stdio: ['ignore', 'pipe', 'ignore'] })
     const exited = once(child, 'close')
     t.after(async () => {
-      await Promise.allSettled(cluster.#pages.map(page => page.detach()))
+      await Promise.allSettled(cluster.#clients.map(client => client.logOut()))
       child.kill()
       await exited
     })
@@ -52,10 +52,14 @@ class Cluster {
     return cluster
   }
 
-  page(id, user = 'ada') {
-    const page = connect({ nodes: this.dev.urls, credentials: user, timeoutMs }).session(id)
-    this.#pages.push(page)
-    return page
+  client(user = 'ada') {
+    const client = connect({ nodes: this.dev.urls, credentials: user, timeoutMs })
+    this.#clients.push(client)
+    return client
+  }
+
+  page(id, user) {
+    return this.client(user).session(id, { open: true })
   }
 
   state(id) {
@@ -86,7 +90,7 @@ class Cluster {
   async openIn(cell) {
     for (let i = 0; ; i++) {
       const id = `talk:${i}`
-      await this.page(id).attach()
+      await this.page(id).join()
       const owner = await this.ownerOf(id)
       if (this.dev.nodes.some(node => node.name === owner && node.cell === cell)) return id
     }
@@ -244,12 +248,12 @@ const scenarios = {
     assert.ok(end.sent >= 20)
   },
 
-  async 'a client that detaches cancels its stream'(cluster, id) {
-    const page = cluster.page(id)
-    const stream = page.stream('meter')
+  async 'a client that logs out cancels its stream'(cluster, id) {
+    const client = cluster.client()
+    const stream = client.session(id, { open: true }).stream('meter')
     await stream.send('one')
     await stream[Symbol.asyncIterator]().next()
-    await page.detach()
+    await client.logOut()
     assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'cancelled', sent: 1 }])
   },
 
@@ -257,7 +261,7 @@ const scenarios = {
     const script = `
       import { connect } from 'baton-sdk/client'
       globalThis.WebSocket = (await import('ws')).WebSocket
-      const stream = connect({ nodes: ${JSON.stringify(cluster.dev.urls)}, credentials: 'ada' }).session('${id}').stream('meter')
+      const stream = connect({ nodes: ${JSON.stringify(cluster.dev.urls)}, credentials: 'ada' }).session('${id}', { open: true }).stream('meter')
       await stream.send('one')
       for await (const _ of stream) process.kill(process.pid, 'SIGKILL')`
     await once(spawn(process.execPath, ['--input-type=module', '-e', script], { cwd: pathOf('.') }), 'close')

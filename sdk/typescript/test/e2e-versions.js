@@ -18,9 +18,9 @@ export async function checkVersions(t, nodes, baton) {
     page = connect({ nodes, credentials: 'ada' }),
     apps = [],
     migrated = []
-  const attached = page.session('price:page'),
-    late = page.session('price:login')
-  t.after(() => Promise.all([attached.detach(), late.detach(), ...apps.map(app => app.close())]))
+  const attached = page.session('price:page', { open: true }),
+    late = page.session('price:login', { open: true })
+  t.after(() => Promise.all([page.logOut(), ...apps.map(app => app.close())]))
   function faults() {
     try {
       return baton('status')
@@ -32,7 +32,7 @@ export async function checkVersions(t, nodes, baton) {
   async function start(definition) {
     let connected = 0
     const app = await serve(
-      { price: defineSession(definition) },
+      { price: defineSession({ ttlSeconds: 3600, ...definition }) },
       {
         nodes,
         token,

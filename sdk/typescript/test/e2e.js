@@ -111,8 +111,8 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   /** Opens a session, and follows its pushes until the subtest ends. */
   async function follow(t, id) {
-    const session = client.session(id)
-    const ticket = await session.open()
+    const session = await client.create({ id })
+    const { ticket } = session
     const stop = new AbortController()
     t.after(() => stop.abort())
     return { session, ticket, pushes: session.pushes({ after: 0, signal: stop.signal }) }
@@ -189,8 +189,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   await app.until(allConnected)
 
   await t.test('collections', async t => {
-    const session = client.session('library:1')
-    await session.open()
+    const session = await client.create({ id: 'library:1' })
     await checkLibrary(session, async () => {
       while (JSON.parse(baton('session', 'show', 'library:1', '--json')).contents.tasks.length > 0) await sleep(10)
     })
@@ -223,11 +222,12 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     await assert.rejects(session.call('add', 'two'), { code: 'bad_payload' })
     await assert.rejects(session.call('nothing'), { code: 'unknown_method' })
     await assert.rejects(session.query('add', 1), { code: 'not_read_only' })
-    await assert.rejects(session.open(), { code: 'session_exists' })
+    await assert.rejects(client.create({ id: session.id }), { code: 'session_exists' })
     const { value, lastPush } = await session.snapshot('get')
     assert.deepEqual([value, parseInt(lastPush)], [2, 1])
 
     const page = connect({ nodes }).resume(ticket)
+    const leave = await page.join()
     assert.equal(await page.call('add', 1), 3)
     await assert.rejects(page.call('reset'), { code: 'permission_denied' })
     await assert.rejects(page.put('count', 9), { code: 'permission_denied' })
@@ -235,7 +235,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.equal(await page.call('get'), 3)
     await session.call('reset')
     assert.equal(await page.query('get'), 0)
-    await page.detach()
+    await leave()
 
     assert.deepEqual([await nextValue(pushes, 'count'), await nextValue(pushes, 'count')], [2, 3])
     await session.call('close')
@@ -260,7 +260,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   await t.test('a page has the API of a back end', async t => {
     const stop = new AbortController(),
-      page = await connect({ nodes }).open()
+      page = await connect({ nodes }).create()
     t.after(() => {
       stop.abort()
       return page.close()
@@ -304,8 +304,9 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
       tabs = [1, 2].map(() => connect({ nodes }).resume(ticket))
     await Promise.all(
       tabs.map(async tab => {
+        const leave = await tab.join()
         for (let i = 0; i < 20; i++) assert.equal((await tab.call('large', 60_000)).length, 60_000) // more than idempotency records hold
-        await tab.detach()
+        await leave()
       }),
     )
   })

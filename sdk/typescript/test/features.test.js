@@ -11,6 +11,7 @@ const pathOf = name => fileURLToPath(new URL(name, import.meta.url))
 const prefixes = {
   Definition: '',
   TxMembers: 'tx.',
+  Lifetime: '',
   Live: 'live.',
   TaskMembers: 'task.',
   CallOptions: 'call.',

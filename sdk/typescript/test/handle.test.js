@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
 import { readFileSync } from 'node:fs'
 import { connect } from 'baton-sdk/client'
-import { accept, ATTACH, DETACH, net, OPEN, pass, REQUEST, settled, until } from './fake-nodes.js'
+import { accept, ATTACH, DETACH, net, pass, REQUEST, settled, until } from './fake-nodes.js'
 
 const SIGNAL = 14,
   SIGNALS_WANTED = 15
@@ -14,6 +14,7 @@ const reply = (seq, payload) => ({ 4: { 1: seq, 3: 5, 6: payload, 7: true } })
 const push = (seq, payload) => ({ 5: { 1: seq, 2: 5, 3: payload } })
 const signals = (...list) => ({ 15: { 1: 5, 2: list.map(([name, payload]) => ({ 1: name, 2: payload, 3: '~bob' })) } })
 const tokenOf = channel => String(channel.first[60])
+const hold = session => session.join({ wait: false })
 const ignore = promise => promise.catch(() => {})
 const refusal = (code, status = 401) => new Response(JSON.stringify({ code }), { status })
 
@@ -61,7 +62,7 @@ test('a function for credentials that does not deliver is called again', async (
 
 test('a slow token is used when it comes', async () => {
   let asked = 0
-  logIn(() => new Promise(resolve => setTimeout(resolve, 12_000, `token ${++asked}`))).join()
+  void hold(logIn(() => new Promise(resolve => setTimeout(resolve, 12_000, `token ${++asked}`))))
   assert.equal(tokenOf(await admit()), 'token 1')
 })
 
@@ -69,7 +70,7 @@ test('expired tokens are renewed for ever, at a bounded rate, but a string is no
   let asked = 0,
     isDone = false
   const session = logIn(() => `token ${++asked}`)
-  session.join()
+  void hold(session)
   const call = assert
     .rejects(session.call('m', 1, { timeoutMs: 60_000 }), { code: 'token_expired', retryable: true })
     .finally(() => {
@@ -82,7 +83,7 @@ test('expired tokens are renewed for ever, at a bounded rate, but a string is no
   await until(() => session.membership.isMember)
 
   client.logIn('fixed')
-  const fixed = client.session('s').attach()
+  const fixed = client.session('s').join()
   ;(await accept(ATTACH)).end(bye('token_expired'))
   await assert.rejects(fixed, { code: 'token_expired', retryable: false })
 })
@@ -120,19 +121,19 @@ test('requests and event streams over HTTP renew their token too', async t => {
 test('a page asks for one token, and a later use asks again', async () => {
   let asked = 0
   const session = logIn(() => `token ${++asked}`),
-    leave = [session.join(), client.session('other').join()]
+    leave = await Promise.all([hold(session), hold(client.session('other'))])
   const guests = [await admit(), await admit()],
     stop = session.onPresence(() => {})
   assert.deepEqual([...guests, await admitReceiver()].map(tokenOf), ['token 1', 'token 1', 'token 1'])
   for (const undo of [...leave, stop]) undo()
   await pass(3000)
-  session.join()
+  void hold(session)
   assert.equal(tokenOf(await admit()), 'token 2')
 })
 
 test('a function that hides its parameter gets the id of each session', async () => {
-  logIn((...args) => `for ${args[0]}`).join()
-  client.session('other').join()
+  void hold(logIn((...args) => `for ${args[0]}`))
+  void hold(client.session('other'))
   await admit()
   ;(await accept(ATTACH)).end(bye('token_wrong_session'))
   assert.equal(tokenOf(await admit()), 'for other')
@@ -142,14 +143,14 @@ test('calls, queries, signals and joins wait for the listeners that have begun',
   const fetch = t.mock.method(globalThis, 'fetch', async () => new Response('7'))
   for (const listen of [session => ignore(session.pushes().next()), session => session.onSignal('pong', () => {})]) {
     const session = logIn()
-    session.join()
+    void hold(session)
     const guest = await admit(),
       fetches = fetch.mock.callCount()
     listen(session)
     for (const request of [session.call('m'), session.query('q'), session.call('m', 1, { idempotencyKey: 'k' })])
       ignore(request)
     session.sendSignal('ping')
-    client.session('s').join()
+    void hold(client.session('s'))
     const listener = await accept(ATTACH)
     await pass(1000)
     assert.deepEqual([guest.frames, net.waiting, fetch.mock.callCount()], [[], [], fetches])
@@ -166,11 +167,12 @@ test('calls, queries, signals and joins wait for the listeners that have begun',
 
 test('a page that leaves and returns at once sends only its new presence', async () => {
   const session = logIn()
+  const leave = await hold(session)
   session.setPresence(1)
   const guest = await admit()
   await guest.receive(SIGNAL)
-  const left = session.detach(),
-    back = session.attach()
+  const left = leave(),
+    back = session.join()
   session.setPresence(undefined)
   session.onPresence(() => {})
   session.setPresence(2)
@@ -185,20 +187,20 @@ test('a page that leaves and returns at once sends only its new presence', async
 
 test('each reason to be a member is undone by itself', async () => {
   const session = logIn(),
-    first = session.join(),
-    second = session.join(),
+    first = await hold(session),
+    second = await hold(session),
     guest = await admit()
   session.setPresence(1)
   first()
-  first()
-  await settled(session.detach())
+  await settled(first())
+  session.setPresence(undefined)
   await pass(30_000)
   assert.deepEqual(
     guest.frames.splice(0).map(frame => frame.kind),
     [SIGNAL, SIGNAL],
   )
+  void second()
   session.sendSignal('wave')
-  second()
   await guest.receive(SIGNAL)
   for (let seq = 1; guest.frames[0]?.kind !== DETACH; seq++) {
     // queries do not keep it a member
@@ -215,6 +217,7 @@ test('a viewer keeps its listeners, throws nothing, and joins when it is admitte
     errors = []
   session.onerror = error => errors.push(error.code)
   session.onPresence(() => {})
+  void hold(session)
   session.setPresence(1)
   const receiver = await admitReceiver()
   ;(await accept(ATTACH)).end(bye('permission_denied'))
@@ -231,19 +234,21 @@ test('a viewer keeps its listeners, throws nothing, and joins when it is admitte
   assert.equal(String((await (await admit()).receive(SIGNAL))[2]), '1')
 })
 
-test('a presence and a listener that find no place try again', async () => {
+test('a member and a listener that find no place try again', async () => {
   const session = logIn()
   session.onerror = () => {}
   session.onPresence(() => {})
+  void hold(session)
   session.setPresence(1)
   for (const code of ['quota_exceeded', 'too_many']) (await accept(ATTACH)).end(bye(code))
   await admitReceiver()
   await (await admit()).receive(SIGNAL)
 })
 
-test('a revocation ends all attachments, and only attach revives them', async () => {
+test('a revocation ends all attachments, and only a join revives them', async () => {
   const session = logIn(() => 'ada')
   session.onPresence(() => {})
+  void hold(session)
   session.setPresence(1)
   const receiver = await admitReceiver(),
     guest = await admit()
@@ -252,21 +257,36 @@ test('a revocation ends all attachments, and only attach revives them', async ()
   session.setPresence(2)
   await pass(30_000)
   assert.deepEqual([session.state.error.code, net.waiting], ['revoked', []])
-  ignore(session.attach())
+  ignore(session.join())
   await admitReceiver()
   assert.equal(String((await (await admit()).receive(SIGNAL))[2]), '2')
 })
 
-test('listeners from before an open hear the session', async () => {
-  const session = logIn(),
-    got = []
-  session.onSignal('wave', value => got.push(value))
-  ;(await accept(ATTACH)).end(bye('unknown_session'))
-  const opening = session.open()
-  ;(await accept(OPEN)).send(attached)
-  await opening
-  ;(await admitReceiver()).send(signals(['wave', '1']))
-  await until(() => got.length > 0)
+test('neither a handle nor its presence opens or joins the session', async () => {
+  const session = logIn()
+  session.setPresence(1)
+  await pass(30_000)
+  assert.deepEqual(net.sockets, [])
+  const joined = session.join()
+  const guest = await admit()
+  await joined
+  assert.deepEqual([guest.first[143], String((await guest.receive(SIGNAL))[2])], [undefined, '1'])
+})
+
+test('a join that is refused is not tried again, and a signal ends a join', async () => {
+  const session = logIn()
+  const refused = assert.rejects(session.join(), { code: 'application_error' })
+  ;(await accept(ATTACH)).end(bye('application_error'))
+  await refused
+  await pass(30_000)
+  assert.deepEqual(net.waiting, [])
+
+  const left = new AbortController()
+  const joined = session.join({ signal: left.signal })
+  const guest = await admit()
+  await joined
+  left.abort()
+  await guest.receive(DETACH)
 })
 
 test('after a logout nothing arrives, not even what was received', async () => {
@@ -286,21 +306,21 @@ test('after a logout nothing arrives, not even what was received', async () => {
   client.logIn('bob')
   guest.send(reply(1, '1'))
   await Promise.all(
-    [call, pushes.next(), session.query('q'), session.attach()].map(request =>
+    [call, pushes.next(), session.query('q'), session.join()].map(request =>
       assert.rejects(request, { code: 'logged_out' }),
     ),
   )
   session.setPresence(1)
   await guest.receive(DETACH)
-  await settled(session.detach())
+  await pass(3000)
   assert.deepEqual([got, session.state.error.code, net.waiting], [[], 'logged_out', []])
-  client.session('s').join()
+  void hold(client.session('s'))
   assert.equal(tokenOf(await admit()), 'bob')
 })
 
 test('an integer that a number would round is a bigint', async () => {
   const session = logIn()
-  session.join()
+  void hold(session)
   const guest = await admit()
   for (const [text, want] of [
     ['9007199254740993', 9007199254740993n],

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { AppError, defineSession, list, map, task } from 'baton-sdk'
 
 export const library = defineSession({
+  ttlSeconds: 3600,
   state: { title: 'untitled' },
   collections: { notes: list(), files: map.ofBytes() },
   calls: {

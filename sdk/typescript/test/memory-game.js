@@ -12,6 +12,7 @@ async function mark(tx, { id, ms }) {
 }
 
 const game = defineSession({
+  ttlSeconds: 3600,
   state: { time: 0, marks: [], timeAtLeave: 0 },
   authorize: () => 'call',
   memory({ session, state }) {

@@ -9,6 +9,7 @@ import { sockets, World } from './histories/world.js'
 
 const { BATON_SEED, BATON_LONG } = process.env
 const world = new World()
+const open = { open: true }
 const range = (first, count) => Array.from({ length: count }, (_, i) => first + i)
 
 // A browser reports the exception of a listener, and goes on.
@@ -54,12 +55,12 @@ test('a renewal loses no call, no push and no message of a stream, and presence 
   const ada = connect({ nodes: world.nodes, credentials: () => world.token('ada', ++tokens < 3 ? 2 : 3600) })
   const bob = connect({ nodes: world.nodes, credentials: world.token('bob', 3600) })
   t.after(() => Promise.all([ada.logOut(), bob.logOut()]))
-  const room = ada.session('room:renewal'),
+  const room = ada.session('room:renewal', open),
     seen = []
-  await room.attach()
+  await room.join()
   room.setPresence('here')
   await new Promise(resolve =>
-    bob.session('room:renewal').onPresence(others => {
+    bob.session('room:renewal', open).onPresence(others => {
       if (others.length > 0 || seen.length > 0) resolve(seen.push(others.length))
     }),
   )
@@ -101,10 +102,10 @@ async function checkEchoes(stream, count, size) {
 }
 
 test('both sides of a stream send flat out', t =>
-  checkEchoes(logIn(t, 'ada').session('room:flat').stream('echo'), 600, 5000))
+  checkEchoes(logIn(t, 'ada').session('room:flat', open).stream('echo'), 600, 5000))
 
 test('a stream that nobody reads stops its messages, and harms no other stream, tab or topic', async t => {
-  const room = logIn(t, 'ada').session('room:paused')
+  const room = logIn(t, 'ada').session('room:paused', open)
   const paused = room.stream('echo')
   const numbers = range(1, 40)
   await sendAll(paused, numbers, 100_000)
@@ -123,7 +124,7 @@ test('a stream has no hole and no double after client_gone', async t => {
   const own = new Set()
   let isOffline = false
   const network = { add: ws => (isOffline ? setImmediate(() => ws.terminate()) : own.add(ws)), delete() {} }
-  const room = logIn(t, 'ada').session(id)
+  const room = logIn(t, 'ada').session(id, open)
   const stream = sockets.run(network, () => room.stream('echo'))
   for (const n of range(1, 50)) await stream.send({ n })
   assert.equal((await stream[Symbol.asyncIterator]().next()).value.n, 1)
@@ -134,8 +135,8 @@ test('a stream has no hole and no double after client_gone', async t => {
   await sendAll(stream, range(51, 50))
   // The user's other tabs fill the session, so another user takes the place of the oldest.
   const crowd = logIn(t, 'ada')
-  await Promise.all(range(1, 63).map(() => crowd.session(id).attach()))
-  await logIn(t, 'bob').session(id).attach()
+  await Promise.all(range(1, 63).map(() => crowd.session(id).join()))
+  await logIn(t, 'bob').session(id).join()
   await crowd.logOut()
   isOffline = false
 
@@ -149,7 +150,8 @@ test('a client ends when its credentials name another user', { concurrency: true
     Object.entries({
       'at a renewal': ({ room }) => room.pushes().next(),
       'in a new handle': ({ client, id }) => client.session(id).call('say', 1),
-      'in an open': ({ client }) => client.open(),
+      'in an open': ({ client }) => client.create(),
+      'in a create': ({ client }) => client.create('room'),
       'over HTTP': ({ client, id }) => client.session(id).call('say', 1, { idempotencyKey: 'k' }),
       'in a list': ({ client }) => client.list('room').next(),
     }).map(([name, use], i) =>
@@ -162,8 +164,8 @@ test('a client ends when its credentials name another user', { concurrency: true
           credentials: () => world.token(user, i === 0 ? 2 : 3600),
         })
         t.after(() => client.logOut())
-        const room = client.session(id)
-        await room.attach()
+        const room = client.session(id, open)
+        await room.join()
         user = 'bob'
         await assert.rejects(use({ client, room, id }), { code: 'logged_out' })
         await assert.rejects(room.call('say', 2), { code: 'logged_out' })
@@ -172,6 +174,36 @@ test('a client ends when its credentials name another user', { concurrency: true
     ),
   ),
 )
+
+test('a cached viewer cannot reopen a deleted generated id, even with open', async t => {
+  const { id } = await logIn(t, 'ada').create('room')
+  assert.match(id, /^room:~[0-9a-f]{32}$/)
+  await logIn(t, 'bob').session(id).query('here')
+  await world.backEnd.session(id).close()
+  for (const reopen of [
+    () => logIn(t, 'bob').session(id, open).join(),
+    () => logIn(t, 'ada').session(id, open).call('say', 1, { idempotencyKey: 'k' }),
+    () => world.backEnd.session(id, open).call('say', 1),
+  ])
+    await assert.rejects(reopen, { code: /^(session_closed|unknown_session)$/ })
+  await assert.rejects(world.backEnd.create({ id }), { code: 'bad_session_id' })
+})
+
+test('six users race for two seats, by WebSocket and HTTP, through a failover', async t => {
+  const backEnd = await world.backEnd.create('duel')
+  const owner = /"owner": *"(\w+)"/.exec(await world.cluster.baton('session', 'show', backEnd.id, '--json'))[1]
+  const outcomes = range(1, 6).map(i =>
+    logIn(t, `player${i}`)
+      .session(backEnd.id)
+      .call('shoot', undefined, i % 2 === 0 ? { idempotencyKey: 'k' } : {})
+      .catch(error => error.appCode ?? error),
+  )
+  await Promise.race(outcomes)
+  await world.restart(owner, 'SIGKILL')
+  const got = await Promise.all(outcomes)
+  const { created, seats } = await backEnd.query('state')
+  assert.deepEqual([created, got.sort()], [1, ['full', 'full', 'full', 'full', ...seats.sort()]])
+})
 
 test('the faults fit the client', () => Object.keys(faults).forEach(sourceWith))
 

@@ -351,16 +351,11 @@ test('a stream that is closed at once still delivers its messages', async () => 
   assert.equal(await closing, true)
 })
 
-test('a detach or a logout right after the beginning of a stream sends nothing', async () => {
-  for (const [leave, code] of [
-    [() => session.detach(), 'cancelled'],
-    [() => client.logOut(), 'logged_out'],
-  ]) {
-    const stream = session.stream('talk')
-    await settled(leave())
-    await assert.rejects(settled(stream.opened), { code })
-    assert.deepEqual(net.sockets, [])
-  }
+test('a logout right after the beginning of a stream sends nothing', async () => {
+  const stream = session.stream('talk')
+  await settled(client.logOut())
+  await assert.rejects(settled(stream.opened), { code: 'logged_out' })
+  assert.deepEqual(net.sockets, [])
 })
 
 test('a stream that gets no place fails, and does not use HTTP', async t => {
@@ -371,25 +366,29 @@ test('a stream that gets no place fails, and does not use HTTP', async t => {
   assert.deepEqual([await readAll(stream), fetch.mock.callCount()], [['too_many'], 0])
 })
 
-for (const [name, leave, want] of [
-  ['a detach', () => session.detach(), ['a', 'cancelled']],
-  ['a logout', () => client.logOut(), ['logged_out']],
-]) {
-  test(`${name} leaves the streams at once, and then the session`, async () => {
-    const stream = session.stream('talk')
-    const guest = await serve()
-    await stream.send('not taken')
-    guest.send(output({ first: 1, pieces: texts('a') }))
-    await inputs(guest)
-    const leaving = leave()
-    assert.deepEqual(await readAll(stream), want)
-    assert.deepEqual(await inputs(guest), [{ received: 1, leave: 1 }])
-    guest.send(output(cancelled))
-    await guest.receive(DETACH)
-    guest.end(bye('ok'))
-    await settled(leaving)
-  })
-}
+test('a logout leaves the streams at once, and then the session', async () => {
+  const stream = session.stream('talk')
+  const guest = await serve()
+  await stream.send('not taken')
+  guest.send(output({ first: 1, pieces: texts('a') }))
+  await inputs(guest)
+  const leaving = client.logOut()
+  assert.deepEqual(await readAll(stream), ['logged_out'])
+  assert.deepEqual(await inputs(guest), [{ received: 1, leave: 1 }])
+  guest.send(output(cancelled))
+  await guest.receive(DETACH)
+  guest.end(bye('ok'))
+  await settled(leaving)
+})
+
+test('an open stream holds its member after a leave', async () => {
+  const leave = await session.join({ wait: false })
+  const stream = session.stream('talk')
+  const guest = await serve()
+  await settled(leave())
+  await stream.send('still here')
+  assert.deepEqual(await numbers(guest), [1])
+})
 
 test('pagehide leaves the streams, and a page that returns learns of it', async () => {
   const ws = session.webSocket('talk')

@@ -56,13 +56,12 @@ afterEach(async () => {
   assert.deepEqual(net.open, [])
 })
 
-async function opened(options, client = connect({ nodes, ...options })) {
-  const session = client.session('s'),
-    opening = session.open(),
-    a = await accept(OPEN)
+async function joined(options, client = connect({ nodes, ...options })) {
+  const session = client.resume(ticketOf('s')),
+    joining = session.join(),
+    a = await accept(ATTACH)
   a.send(attached('a', 5))
-  await opening
-  return { client, session, a }
+  return { client, session, a, leave: await joining }
 }
 
 /** Starts to read pushes, and returns the events so far. */
@@ -78,16 +77,16 @@ async function following(session, options, frames = [attached('a', 5)]) {
 }
 
 test('a lost reply is asked for again under the same number, and the next call acknowledges it', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     call = session.call('vote', 'ada')
-  assert.deepEqual([a.first[4].length, a.first[5].length, a.first[6].length, a.first[526]], [32, 16, 16, 1])
+  assert.deepEqual([a.first[5].length, a.first[4].length, a.first[136]], [32, 16, 1])
   assert.deepEqual(pick(await a.receive(REQUEST), 1, 2, 4, 7, 8), [1, 1, 1, 'vote', '"ada"'])
   a.socket.drop()
   const b = await accept(ATTACH)
   assert.notEqual(b.host, a.host)
   assert.deepEqual(
     [b.first[5], b.first[4], ...pick(b.first, 8, 9, 11, 16, 62, 136)],
-    [a.first[4], a.first[6], undefined, 5, 1, 7, 'pass', 1],
+    [a.first[5], a.first[4], undefined, 5, 1, 7, 'pass', 1],
   )
   b.send(attached('b', 6))
   assert.deepEqual(pick(await b.receive(REQUEST), 1, 2, 8), [1, 2, '"ada"'])
@@ -100,7 +99,7 @@ test('a lost reply is asked for again under the same number, and the next call a
 const shed = seq => ({ 4: { ...refusal(seq, 'overloaded', 'wait')[4], 16: 200_000 } })
 
 test('a call that an overloaded owner refuses needs no cancel, and pauses the next calls', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     call = session.call('m')
   await a.receive(REQUEST)
   a.send(shed(1))
@@ -120,7 +119,7 @@ test('a call that an overloaded owner refuses needs no cancel, and pauses the ne
 })
 
 test('a call that was sent twice goes on through an overload', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     call = session.call('m')
   await a.receive(REQUEST)
   a.send(refusal(1, 'retry'))
@@ -136,7 +135,7 @@ test('a call that was sent twice goes on through an overload', async () => {
 test('all sessions share one WebSocket, and all return on the next one at once', async () => {
   const client = connect({ nodes }),
     all = []
-  for (let i = 0; i < 20; i++) all.push(await opened({}, client))
+  for (let i = 0; i < 20; i++) all.push(await joined({}, client))
   assert.equal(net.sockets.length, 1)
   net.refusing.add(all[0].a.host)
   const lost = clock
@@ -148,8 +147,8 @@ test('all sessions share one WebSocket, and all return on the next one at once',
 })
 
 test('a large call waits for credit, and holds up no other session', async () => {
-  const { client, session, a } = await opened(),
-    other = await opened({}, client),
+  const { client, session, a } = await joined(),
+    other = await joined({}, client),
     large = session.call('m', 'x'.repeat(100_000))
   const small = other.session.call('m')
   await other.a.receive(REQUEST)
@@ -185,11 +184,11 @@ test('a page queries as a listener, joins at its first call, and leaves when it 
   assert.equal(session.state.is, 'idle')
 })
 
-test('a page that has opened its session stays until detach, which waits for its calls', async () => {
-  const { session, a } = await opened()
+test('a page that has joined stays until it leaves, which waits for its calls', async () => {
+  const { session, a, leave } = await joined()
   await pass(30_000)
   const calls = Array.from({ length: 40 }, () => session.call('m')),
-    left = session.detach()
+    left = leave()
   a.socket.drop()
   const b = await accept(ATTACH)
   b.send(attached('b', 6))
@@ -230,7 +229,7 @@ test('beyond a quota of listeners a page queries over HTTP, and its pushes are r
 })
 
 test('after the loss of its window a page repeats its queries, but no call that was sent', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     call = session.call('m'),
     query = session.query('q')
   await a.receive(REQUEST)
@@ -250,7 +249,7 @@ test('after the loss of its window a page repeats its queries, but no call that 
 })
 
 test('a move takes the calls along', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     states = []
   session.onstate = ({ is, node, planned }) => states.push([is, node, planned])
   a.send(pivot)
@@ -271,7 +270,7 @@ test('a move takes the calls along', async () => {
 })
 
 test('a move that is aborted gives the calls back', async () => {
-  const { session, a } = await opened()
+  const { session, a } = await joined()
   a.send(pivot, frozen)
   const b = await accept(ATTACH),
     call = session.call('m')
@@ -283,7 +282,7 @@ test('a move that is aborted gives the calls back', async () => {
 })
 
 test('a page whose node dies during a freeze returns at once', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     call = session.call('m'),
     began = clock
   a.send(pivot, frozen)
@@ -299,7 +298,7 @@ test('a page whose node dies during a freeze returns at once', async () => {
 test('a call that is refused for a while is sent again', async () => {
   for (const code of again.filter(code => code !== 'change_under_way')) {
     // of the admin API
-    const { session, a } = await opened(),
+    const { session, a } = await joined(),
       call = session.call('vote')
     await a.receive(REQUEST)
     a.send(refusal(1, code))
@@ -313,7 +312,7 @@ test('a call that is refused for a while is sent again', async () => {
 })
 
 test('final refusals are typed', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     calls = [session.call('m'), session.call('m')]
   a.send(
     reply(1, 5, null, { 4: codes.handler_error, 5: 'a bug' }),
@@ -328,7 +327,7 @@ test('the refusal of a call that was sent twice is reported only when it is canc
     [{ 4: codes.cancelled }, 'no_app'],
     [{}, 'ok'],
   ]) {
-    const { session, a } = await opened({ timeoutMs: 3000 }),
+    const { session, a } = await joined({ timeoutMs: 3000 }),
       call = session.call('m').then(
         () => 'ok',
         e => e.code,
@@ -340,7 +339,7 @@ test('the refusal of a call that was sent twice is reported only when it is canc
 })
 
 test('a call that is given up is cancelled, and later calls name it', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     stop = new AbortController()
   const aborted = session.call('m', 1, { signal: stop.signal }),
     late = session.call('m', 2, { timeoutMs: 50 })
@@ -366,9 +365,9 @@ test('a call that is given up is cancelled, and later calls name it', async () =
 test('requests that reach no node fail with the reason, and leave nothing behind', async () => {
   net.refusing = new Set('ab')
   const client = connect({ nodes, timeoutMs: 500 })
-  await assert.rejects(settled(client.open()), { code: 'unavailable', message: /cannot reach http/, retryable: true })
+  await assert.rejects(settled(client.create()), { code: 'unavailable', message: /cannot reach http/, retryable: true })
   await assert.rejects(settled(client.resume(ticketOf('s')).call('m')), { code: 'unavailable', retryable: true })
-  await assert.rejects(client.open({ signal: AbortSignal.abort() }), { name: 'AbortError' })
+  await assert.rejects(client.create({ signal: AbortSignal.abort() }), { name: 'AbortError' })
   await pass(5)
   const dials = net.sockets.length
   await pass(10_000)
@@ -377,7 +376,7 @@ test('requests that reach no node fail with the reason, and leave nothing behind
 
 test('a session ends with these codes', async () => {
   for (const code of ended.filter(code => !['client_gone', 'displaced'].includes(code))) {
-    const { session, a } = await opened(),
+    const { session, a } = await joined(),
       call = session.call('m')
     a.end(bye(code))
     await assert.rejects(call, { code })
@@ -386,7 +385,7 @@ test('a session ends with these codes', async () => {
 })
 
 test('a node that falls silent is left, and one with a slow handler is not', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     slow = session.call('m')
   await pass(10_000)
   a.send(reply(1, 5, '1'))
@@ -399,7 +398,7 @@ test('a node that falls silent is left, and one with a slow handler is not', asy
 })
 
 test('an idle page notices a dead connection within seconds, and sends nothing while heartbeats come', async () => {
-  const { session, a } = await opened()
+  const { session, a } = await joined()
   for (let i = 0; i < 5; i++) await pass(4000).then(() => a.send(heartbeat))
   assert.deepEqual([a.socket.pings, a.ack[30]], [0, 1])
   net.silent = new Set('ab')
@@ -409,7 +408,7 @@ test('an idle page notices a dead connection within seconds, and sends nothing w
 })
 
 test('neither a sleep of the page nor a slow upload counts as a silent node', async () => {
-  const { session, a } = await opened({ timeoutMs: Infinity })
+  const { session, a } = await joined({ timeoutMs: Infinity })
   jump(60_000)
   await pass(1000)
   net.silent.add(a.host)
@@ -424,8 +423,8 @@ test('a page leaves a node that stops or is cut off, and its other sessions are 
     a => a.end(bye('unavailable')),
     a => net.leaderless.add(a.host),
   ]) {
-    const { client, session, a } = await opened(),
-      other = await opened({}, client)
+    const { client, session, a } = await joined(),
+      other = await joined({}, client)
     ignore(session.call('m'))
     trouble(a)
     const b = await accept(ATTACH),
@@ -437,7 +436,7 @@ test('a page leaves a node that stops or is cut off, and its other sessions are 
 })
 
 test('one session in trouble does not keep the others reconnecting', async () => {
-  const { a } = await opened(),
+  const { a } = await joined(),
     began = clock
   for (let channel = a; clock < began + 60_000; channel = await accept(ATTACH)) channel.end(bye('unavailable'))
   assert.ok(net.sockets.length < 9)
@@ -452,7 +451,7 @@ test('a page learns the other nodes, but not behind a proxy', async () => {
   ]) {
     net.hello = hello
     const before = net.sockets.length,
-      { a } = await opened({ nodes: url })
+      { a } = await joined({ nodes: url })
     await pass(5)
     net.refusing.add('a')
     a.socket.drop()
@@ -467,7 +466,7 @@ test('a node that does not accept gets a rival, and is hung up on', async () => 
   net.silent.add('a')
   for (let i = 0; i < 10; i++) {
     const began = clock,
-      { a } = await opened()
+      { a } = await joined()
     assert.ok(a.host === 'b' && clock - began <= 300)
   }
   assert.ok(net.sockets.every(socket => socket.host === 'b' || socket.isClosed))
@@ -477,7 +476,7 @@ test('without a node the client asks less and less often, and at once when the p
   const page = new EventTarget()
   globalThis.addEventListener = page.addEventListener.bind(page)
   t.after(() => delete globalThis.addEventListener)
-  const { a } = await opened()
+  const { a } = await joined()
   net.refusing = new Set('ab')
   a.socket.drop()
   await pass(120_000)
@@ -492,7 +491,7 @@ test('without a node the client asks less and less often, and at once when the p
 })
 
 test('a session ends with its cluster, and not for one wrong node', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     began = clock
   a.socket.drop()
   const wrong = await accept(ATTACH)
@@ -507,7 +506,7 @@ test('a session ends with its cluster, and not for one wrong node', async () => 
 
 test('refused credentials are fetched again, once, and no call is lost', async () => {
   let fetched = 0
-  const { session, a } = await opened({ credentials: async id => `${id} ${++fetched}` }),
+  const { session, a } = await joined({ credentials: async id => `${id} ${++fetched}` }),
     call = session.call('m')
   const expect = async credentials => {
     const channel = await accept(ATTACH)
@@ -526,7 +525,7 @@ test('refused credentials are fetched again, once, and no call is lost', async (
 })
 
 test('an open is repeated as the same open, and follows a redirect', async () => {
-  const opening = connect({ nodes }).session('s').open({ ttlSeconds: 60 }),
+  const opening = connect({ nodes }).create({ id: 's', ttlSeconds: 60 }),
     a = await accept(OPEN)
   a.socket.drop()
   const b = await accept(OPEN)
@@ -535,11 +534,12 @@ test('an open is repeated as the same open, and follows a redirect', async () =>
   const c = await accept(ATTACH)
   assert.deepEqual(pick(c.first, 8, 11, 12), [1, 1, 'id-c'])
   c.send(attached('c', 5))
-  assert.equal(await opening, ticketOf('s', a.first[4]))
+  assert.equal((await opening).ticket, ticketOf('s', a.first[4]))
+  assert.deepEqual([a.first[541], c.first[130]], [1, 1], 'it only listens')
 })
 
 test('a generated id is that of the protocol, and yields to the id that a node offers', async () => {
-  const opening = connect({ nodes }).open(),
+  const opening = connect({ nodes }).create(),
     a = await accept(OPEN),
     offer = bye('retry', { 520: 'other', 521: 'nonce' })
   assert.deepEqual(pick(a.first, 3, 19), [
@@ -551,7 +551,7 @@ test('a generated id is that of the protocol, and yields to the id that a node o
   b.send(attached('b', 5))
   assert.deepEqual([...pick(b.first, 3, 5), (await opening).id], ['other', 'nonce', 'other'])
 
-  ignore(connect({ nodes }).session('mine').open())
+  ignore(connect({ nodes }).create({ id: 'mine' }))
   ;(await accept(OPEN)).end(offer)
   assert.equal(String((await accept(OPEN)).first[3]), 'mine')
 })
@@ -643,7 +643,7 @@ test('only pushes that the application has read are acknowledged', async () => {
 })
 
 test('bytes are sent as they are, and values that JSON would lose are refused', async () => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     { buffer } = Uint8Array.of(1, 2, 3, 4)
   let seq = 0
   for (const [input, want] of [
@@ -666,7 +666,7 @@ test('bytes are sent as they are, and values that JSON would lose are refused', 
 })
 
 test('an error in onstate is reported, and the client goes on', async t => {
-  const { session, a } = await opened(),
+  const { session, a } = await joined(),
     errors = []
   t.mock.method(globalThis, 'queueMicrotask', f =>
     Promise.resolve()

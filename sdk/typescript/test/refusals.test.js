@@ -51,6 +51,7 @@ for (const [name, [work, wanted, code]] of Object.entries(tasks)) {
       return work(t)
     }
     const worker = defineSession({
+      ttlSeconds: 3600,
       state: { code: '', text: '' },
       collections: { notes: map() },
       calls: {
@@ -70,6 +71,7 @@ for (const [name, [work, wanted, code]] of Object.entries(tasks)) {
 
 test('a message that no app can take fails its sender', async () => {
   const sender = defineSession({
+    ttlSeconds: 3600,
     state: { depth: 0 },
     calls: {
       send(tx, depth) {

@@ -9,6 +9,7 @@ const ada = { id: 'ada', identity: 'ada', tab: '~1' }
 /** A counter in memory, which notes each build. */
 function counter(builds, more) {
   return defineSession({
+    ttlSeconds: 3600,
     state: { n: 0 },
     signals: { add: z.number(), sum: shape(), cursor: relay() },
     memory(view) {
@@ -103,6 +104,7 @@ test('memory is built from collections', async t => {
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       collections: { words: list() },
       memory: async view => (await view.words.get(1)).toUpperCase(),
       calls: { peek: tx => tx.peekMemory() },
@@ -273,6 +275,7 @@ test('each memory is freed once, when nothing uses it any more', async t => {
 /** A list, and a memory that is built from its first page. */
 const board = () =>
   defineSession({
+    ttlSeconds: 3600,
     collections: { words: list() },
     memory: async view => (await view.words.read()).items.map(item => item.value),
     calls: {

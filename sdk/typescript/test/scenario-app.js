@@ -82,8 +82,15 @@ const handlers = {
 }
 
 export const types = {
-  bare: defineSession(handlers),
+  bare: defineSession({ ttlSeconds: 3600, ...handlers }),
+  brief: defineSession({
+    ttlSeconds: 2,
+    ...handlers,
+    onCreate: tx => tx.state.log.push(`created by ${tx.identity}`),
+    onExpiry: tx => transact(tx, tx.state.hooks.expiry),
+  }),
   hooked: defineSession({
+    ttlSeconds: 3600,
     ...handlers,
     onFailure(tx, { kind, name, key, error }) {
       tx.state.log.push(`${kind} ${name}/${key} has failed: ${describe(error)}`)

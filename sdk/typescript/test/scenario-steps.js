@@ -28,7 +28,7 @@ async function observe(target, id, expected) {
 function act(target, step) {
   if ('call' in step) return target.call(step.as, step.method ?? 'run', step.call)
   if ('query' in step) return target.query(step.as, step.query)
-  if ('login' in step) return target.login(step.login, step.hookFails)
+  if ('login' in step) return target.login(step.login)
   const [[name, argument]] = Object.entries(step)
   return target[name](argument)
 }

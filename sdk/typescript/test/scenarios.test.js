@@ -5,10 +5,10 @@ import { testCluster } from 'baton-sdk/testing'
 import { types } from './scenario-app.js'
 import { runSteps, scenarios } from './scenario-steps.js'
 
-function onKit({ id, open = true, ttlSeconds }) {
+function onKit({ id, open = true }) {
   const cluster = testCluster(types),
     tabs = {}
-  const opened = open && cluster.open(id, { identity: 'olga', ttlSeconds }),
+  const opened = open && cluster.open(id, { identity: 'olga' }),
     session = () => opened || cluster.session(id)
 
   /** The kit rejects where a session keeps a failure. The scenarios count those failures instead. */
@@ -20,10 +20,8 @@ function onKit({ id, open = true, ttlSeconds }) {
   return {
     call: (user, method, program) => (user ? tabs[user] : session()).call(method, program),
     query: (user, method) => tabs[user].query(method),
-    async login(user, hookFails) {
-      const tab = cluster.login(id, user, { open: true })
-      if (hookFails) await assert.rejects(tab)
-      else tabs[user] = await tab
+    async login(user) {
+      tabs[user] = await cluster.login(id, user, { open: true })
     },
     leave: user => tabs[user]?.leave(),
     advance: ms => mayKeep(cluster.runTasks()).then(() => mayKeep(cluster.advance(ms))),

@@ -11,6 +11,7 @@ function recordEnd(tx, s, { reason, error, status }) {
 const end = (tx, s) => s.close()
 
 const talk = defineSession({
+  ttlSeconds: 3600,
   ...logins,
   state: { counted: 0, ends: [], outcomes: [], isFinished: false, isBusy: false, banned: '' },
   streams: {
@@ -85,6 +86,7 @@ class Library {
 }
 
 const board = defineSession({
+  ttlSeconds: 3600,
   ...logins,
   state: { ends: [] },
   memory: () => new Library(),

@@ -21,7 +21,7 @@ async function connectActor(t, more) {
   let action
   const { peer } = await connectApp(
     t,
-    defineSession({ streams: { talk: {} }, calls: { act: tx => action(tx) }, ...more }),
+    defineSession({ ttlSeconds: 3600, streams: { talk: {} }, calls: { act: tx => action(tx) }, ...more }),
   )
   return (handler, streams = [entry('a'), entry('b')]) => {
     action = handler
@@ -33,6 +33,7 @@ test('hooks get their stream, and their effects share the result', async t => {
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       state: { billed: [] },
       streams: {
         talk: {
@@ -87,7 +88,7 @@ test('schemas check the argument and the messages', async t => {
     open: (tx, s, n) => s.send(n),
     message: (tx, s, text) => s.send(text),
   }
-  const { peer } = await connectApp(t, defineSession({ streams: { talk, mute: {} } }))
+  const { peer } = await connectApp(t, defineSession({ ttlSeconds: 3600, streams: { talk, mute: {} } }))
   assert.equal((await hook(peer, 'open', null)).streams[0].value, 5)
   assert.match((await hook(peer, 'open', 'x')).error.message, /^argument: /)
   assert.equal((await hook(peer, 'message', ' a ', { format: 'text' })).streams[0].text, 'a')
@@ -106,7 +107,7 @@ test('a definition is checked', () => {
     [{ data: { words: 0 } }, /shape\(\)/],
     [{ inMemory: true, data: shape() }, /needs memory/],
   ]) {
-    assert.throws(() => defineSession({ streams: { talk } }), problem)
+    assert.throws(() => defineSession({ ttlSeconds: 3600, streams: { talk } }), problem)
   }
   const unsaved = { memory: () => ({}), streams: { talk: { inMemory: true } } }
   assert.throws(() => defineSession(unsaved), /needs saveMemory.*empty function/)
@@ -186,7 +187,7 @@ test('later drops the effects of the run, and leaves the memory alone', async t 
   }
   const { peer } = await connectApp(
     t,
-    defineSession({ state: { n: 0 }, memory: () => ++builds, streams: { talk: { message } } }),
+    defineSession({ ttlSeconds: 3600, state: { n: 0 }, memory: () => ++builds, streams: { talk: { message } } }),
   )
   assert.deepEqual(await hook(peer, 'message', ['peek', 'later']), { later: true })
   assert.equal((await peer.exchange('talk', { version: 'v2' })).type, 'miss', 'the dropped state is not cached')
@@ -199,7 +200,7 @@ test('later drops the effects of the run, and leaves the memory alone', async t 
 test('onFailure gets the arguments of a close hook that has failed', async t => {
   const { peer } = await connectApp(
     t,
-    defineSession({ streams: { talk: {} }, onFailure: (tx, failure) => tx.push('failure', failure) }),
+    defineSession({ ttlSeconds: 3600, streams: { talk: {} }, onFailure: (tx, failure) => tx.push('failure', failure) }),
   )
   const end = { reason: 'lost' }
   const error = { code: 'handler_error', message: 'broken' }
@@ -223,7 +224,7 @@ test('a task sends one message at a time, each with its checkpoint', async t => 
     void s.send('one', 1)
     await s.send({ n: 2 }, null)
   })
-  const { peer } = await connectApp(t, defineSession({ tasks: { write } }))
+  const { peer } = await connectApp(t, defineSession({ ttlSeconds: 3600, tasks: { write } }))
   peer.send({ type: 'task', id: 1, session: 's:1', name: 'write', attempt: 1 })
   assert.deepEqual(await peer.receiveBatch(), [{ type: 'send', id: 1, stream: 'a', text: 'one', checkpoint: 1 }])
   peer.send({ type: 'ack', id: 1 })
@@ -243,6 +244,7 @@ class SocketNode {
   static async start(t, more, options) {
     const node = new SocketNode()
     const type = defineSession({
+      ttlSeconds: 3600,
       state: { saves: 0, edits: [] },
       memory: () => (node.sockets = new Map()),
       saveMemory() {},
@@ -483,7 +485,7 @@ test('a stream that has gained or lost inMemory closes as lost, and only its clo
     [entry('a', { in_memory: true }), { streams: { talk } }],
     [entry('a'), { memory: () => ({}), saveMemory() {}, streams: { talk: { ...talk, inMemory: true } } }],
   ]) {
-    const { peer } = await connectApp(t, defineSession(definition))
+    const { peer } = await connectApp(t, defineSession({ ttlSeconds: 3600, ...definition }))
     for (const kind of ['message', 'end']) assert.deepEqual(await hook(peer, kind, null, { stream }), { streams })
     const closed = await hook(peer, 'close', null, { stream: { ...stream, end: { reason: 'lost' } } })
     assert.equal(closed.pushes[0].value, 3)

@@ -7,6 +7,7 @@ import { gate } from './peer.js'
 const values = list => list.splice(0).map(({ value }) => value)
 
 const table = defineSession({
+  ttlSeconds: 3600,
   state: { log: [] },
   calls: {
     deal(tx) {
@@ -57,6 +58,7 @@ test('a member joins with its first tab, leaves with its last, and gets only its
 })
 
 const wallet = defineSession({
+  ttlSeconds: 3600,
   state: { coins: 0, from: [] },
   calls: {
     pay(tx, { to, coins, open }) {
@@ -80,7 +82,7 @@ const wallet = defineSession({
 
 test('messages open their receivers, or return', async () => {
   const cluster = testCluster({ wallet }),
-    ada = cluster.open('wallet:ada', { state: { coins: 10 }, ttlSeconds: 60 })
+    ada = cluster.open('wallet:ada', { state: { coins: 10 } })
   await ada.call('pay', { to: 'wallet:bob', coins: 1 })
   await ada.call('pay', { to: 'wallet:bob', coins: 2, open: { identity: 'bob' } })
   await ada.call('pay', { to: 'wallet:bob', coins: 10 })
@@ -89,6 +91,8 @@ test('messages open their receivers, or return', async () => {
     ['message', 'wallet:bob', 'too_much'],
   ])
   assert.deepEqual([ada.state.coins, cluster.session('wallet:bob').state], [8, { coins: 2, from: ['wallet:ada bob'] }])
+  await cluster.advance(60_000)
+  await cluster.session('wallet:bob').call('give', 0)
   await ada.expire()
   assert.deepEqual([cluster.ids, cluster.session('wallet:bank').state.coins], [['wallet:bank', 'wallet:bob'], 8])
 
@@ -100,6 +104,7 @@ test('messages open their receivers, or return', async () => {
 test('an error that has no caller fails the step that has caused it', async () => {
   const session = testCluster({
     a: defineSession({
+      ttlSeconds: 3600,
       calls: { send: tx => tx.send('a:2').send() },
       tick: {
         hz: 1,
@@ -120,6 +125,7 @@ test('an error that has no caller fails the step that has caused it', async () =
 })
 
 const race = defineSession({
+  ttlSeconds: 3600,
   state: { x: 0, laps: 0 },
   signals: { speed: shape(), frame: shape(), wave: relay() },
   memory: view => ({ x: view.state.x, speed: 1 }),
@@ -182,6 +188,7 @@ test('a crash continues a task from its checkpoint, and does not use up its atte
   const waiting = gate()
   const session = testSession(
     defineSession({
+      ttlSeconds: 3600,
       calls: { start: tx => tx.startTask('work') },
       tasks: {
         work: task(
@@ -210,6 +217,7 @@ test('the alarms of all sessions run in the order of their times, also in a new 
   const rung = [],
     version = name =>
       defineSession({
+        ttlSeconds: 3600,
         calls: {
           set: (tx, options) => tx.setAlarm('ring', options),
           cancel: (tx, key) => tx.cancelAlarm('ring', { key }),
@@ -232,6 +240,7 @@ test('the alarms of all sessions run in the order of their times, also in a new 
 test('authorize admits a login, and expel ends it', async () => {
   const cluster = testCluster({
     doc: defineSession({
+      ttlSeconds: 3600,
       state: { banned: [] },
       collections: { readers: map() },
       authorizeOpen: ({ id, user }) => id === `doc:${user}`,
@@ -275,6 +284,7 @@ test('a listing commits with its handler, and follows expel in the order of the 
   const tags = ['user:ada', 'user:bob', 'user:eve']
   const cluster = testCluster({
     doc: defineSession({
+      ttlSeconds: 3600,
       calls: {
         set: (tx, listing) => tx.setListing(listing),
         fail(tx) {

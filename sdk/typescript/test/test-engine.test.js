@@ -12,6 +12,7 @@ import { gate } from './peer.js'
 const dayMs = 86_400_000
 
 const bell = defineSession({
+  ttlSeconds: 3600,
   state: { rung: 0 },
   calls: { set: (tx, options) => tx.setAlarm('ring', options), start: tx => tx.startTask('wait') },
   alarms: { ring: tx => tx.state.rung++ },
@@ -23,7 +24,7 @@ function runWith(program) {
   const script = `
     import { defineSession } from 'baton-sdk'
     import { testSession } from 'baton-sdk/testing'
-    console.log(await testSession(defineSession({ calls: { one: () => 1 } })).call('one'))`
+    console.log(await testSession(defineSession({ ttlSeconds: 3600, calls: { one: () => 1 } })).call('one'))`
   return spawnSync(process.execPath, ['--input-type=module', '--eval', script], {
     cwd: new URL('..', import.meta.url),
     env: { ...process.env, ...(program && { BATON_BIN: program }) },
@@ -48,7 +49,7 @@ test('a program that is missing or does not match fails the test, with advice', 
 
 test('each cluster has its own time, and a handler that waits holds up only its own', async () => {
   const [began, mayEnd] = [gate(), gate()]
-  const slow = testSession(defineSession({ calls: { wait: () => (began.open(), mayEnd) } }))
+  const slow = testSession(defineSession({ ttlSeconds: 3600, calls: { wait: () => (began.open(), mayEnd) } }))
   const waiting = Promise.all([slow.call('wait'), slow.advance(dayMs)])
   await began
   const rung = await Promise.all(
@@ -75,9 +76,9 @@ test('an alarm runs at its time also behind a task that waits, and its `at` coun
 })
 
 test('the limits and the expiry of the nodes hold', async () => {
-  const session = testSession(bell, { ttlSeconds: 60 })
+  const session = testSession(bell)
   await assert.rejects(session.call('set', { afterMs: 1, input: 'x'.repeat(2 << 20) }), { code: /_too_large$/ })
-  await session.advance(59_999)
+  await session.advance(3_599_999)
   assert.equal(session.closed, false)
   await session.advance(1)
   await assert.rejects(session.call('start'), { code: 'session_expired' })

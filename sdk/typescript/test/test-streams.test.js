@@ -4,6 +4,7 @@ import { AppError, defineSession } from 'baton-sdk'
 import { testSession } from 'baton-sdk/testing'
 
 const room = defineSession({
+  ttlSeconds: 3600,
   state: { log: [] },
   streams: {
     talk: {

@@ -54,7 +54,7 @@ test('a failing handler keeps its key, goes to onFailure, and is otherwise kept'
     alarms: { renew: apply },
     tasks: { charge: task(() => ++charges, { done: (tx, { result }) => apply(tx, result) }) },
   }
-  const kept = testSession(defineSession(definition))
+  const kept = testSession(defineSession({ ttlSeconds: 3600, ...definition }))
   await kept.call('start')
   await assert.rejects(kept.advance(60_000), { message: /^the alarm "renew" .*: a bug$/, cause: new Error('a bug') })
   await assert.rejects(kept.runTasks(), { message: /^the done handler of the task "charge" .*: a bug$/ })
@@ -64,7 +64,9 @@ test('a failing handler keeps its key, goes to onFailure, and is otherwise kept'
   assert.deepEqual([kept.pushes.map(push => push.value), keys.length, new Set(keys).size], [['r', 1], 14, 2])
 
   broken = true
-  const hooked = testSession(defineSession({ ...definition, onFailure: (tx, failure) => tx.push('failure', failure) }))
+  const hooked = testSession(
+    defineSession({ ttlSeconds: 3600, ...definition, onFailure: (tx, failure) => tx.push('failure', failure) }),
+  )
   await hooked.call('start')
   await hooked.advance(60_000)
   await hooked.runTasks()
@@ -83,6 +85,7 @@ test('a task is retried from its checkpoint, and can be cancelled', async () => 
   const waiting = gate()
   const session = testSession(
     defineSession({
+      ttlSeconds: 3600,
       calls: { start: tx => tx.startTask('work'), stop: tx => tx.cancelTask('work') },
       tasks: {
         work: task(
@@ -121,6 +124,7 @@ test('input is validated, also by an asynchronous schema', async () => {
   const echo = (_, input) => input
   const session = testSession(
     defineSession({
+      ttlSeconds: 3600,
       calls: {
         item: call(z.object({ tags: z.array(z.string()) }), echo),
         optional: call(z.number().default(7), echo),
@@ -187,6 +191,7 @@ test('a value that would not come back as it is, is refused everywhere', async (
     const tasks = { emit: t => t.emit(value), checkpoint: t => t.checkpoint(value), result: () => value }
     const session = testSession(
       defineSession({
+        ttlSeconds: 3600,
         state: { field: 0 },
         collections: { items: list() },
         alarms: { alarm() {} },
@@ -223,7 +228,7 @@ test('a value that would not come back as it is, is refused everywhere', async (
     runInNewContext('({ a: [{}] })'),
   ]
   const session = testSession(
-    defineSession({ calls: { reply: () => plain, date: () => ({ list: [{ at: new Date() }] }) } }),
+    defineSession({ ttlSeconds: 3600, calls: { reply: () => plain, date: () => ({ list: [{ at: new Date() }] }) } }),
   )
   assert.deepEqual(await session.call('reply'), [{ b: plain[0].b }, {}, { a: [{}] }])
   await assert.rejects(session.call('date'), {
@@ -234,6 +239,7 @@ test('a value that would not come back as it is, is refused everywhere', async (
 test('topics and inputs with a schema are checked where a handler passes them', async () => {
   const session = testSession(
     defineSession({
+      ttlSeconds: 3600,
       topics: { item: z.object({ count: z.number().default(1) }), any: shape() },
       inputs: { alarm: z.number() },
       alarms: { alarm() {} },
@@ -252,7 +258,7 @@ test('topics and inputs with a schema are checked where a handler passes them', 
   await assert.rejects(session.call('push', ['item', { count: '' }]), { message: /^item\.count: / })
   await assert.rejects(session.call('push', ['other']), { message: 'no topic "other": add it to topics' })
   await assert.rejects(session.call('set', 'text'), { message: /^input: / })
-  assert.throws(() => defineSession({ inputs: { other: shape() } }), /neither an alarm nor a task/)
+  assert.throws(() => defineSession({ ttlSeconds: 3600, inputs: { other: shape() } }), /neither an alarm nor a task/)
 })
 
 test('mistakes in a handler fail it', async () => {
@@ -267,7 +273,9 @@ test('mistakes in a handler fail it', async () => {
       throw null
     },
   }
-  const session = testSession(defineSession({ calls, queries: { write: view => view.push('topic') } }))
+  const session = testSession(
+    defineSession({ ttlSeconds: 3600, calls, queries: { write: view => view.push('topic') } }),
+  )
   for (const name of [...Object.keys(calls), 'write']) {
     const code = ['topic', 'write'].includes(name) ? 'bad_payload' : 'handler_error'
     await assert.rejects(session.call(name), { code })

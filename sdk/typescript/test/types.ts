@@ -25,6 +25,7 @@ const Item = z.object({ sku: z.string(), count: z.number().default(1) })
 type Item = z.output<typeof Item>
 
 const cart = defineSession({
+  ttlSeconds: 3600,
   state: { items: [] as Item[], paid: false },
   calls: {
     add: call(Item, (tx, item) => {
@@ -101,6 +102,7 @@ expectType<number>()(await tested.call('add', { sku: 'tea' }))
 expectType<Item[]>()(tested.state.items)
 
 const chat = defineSession({
+  ttlSeconds: 3600,
   state: { title: '' },
   collections: { messages: list<Item>(), blobs: map.ofBytes() },
   calls: {
@@ -140,16 +142,18 @@ expectType<Item | undefined>()((await connect().session<typeof chat>('chat:1').q
 expectType<{ number: number; value: Item }[]>()(await testSession(chat).items('messages'))
 
 defineSession({
+  ttlSeconds: 3600,
   collections: { notes: list<string>() },
   calls: { add: call(z.string(), (tx, note) => expectType<number>()(tx.notes.append(note))) },
 })
 
 // Topics, alarms and tasks are typed wherever they stand in the definition, and two types may send to each other.
 const lobby = defineSession({
+  ttlSeconds: 3600,
   state: { tables: 0 },
   calls: {
     enter(tx) {
-      tx.send(table, `table:${++tx.state.tables}`, { open: { ttlSeconds: 60 } }).seat({ players: ['ada'] })
+      tx.send(table, `table:${++tx.state.tables}`, { open: { identity: 'ada' } }).seat({ players: ['ada'] })
       // @ts-expect-error: wrong input
       tx.send(table, 'table:1').seat({ players: 'ada' })
       return tx.state.tables
@@ -171,6 +175,7 @@ function helper(tx: Tx<{ round: number }>): void {
 }
 
 const table = defineSession({
+  ttlSeconds: 3600,
   state: { round: 0 },
   calls: {
     seat: call(z.object({ players: z.array(z.string()) }), (tx, { players }) => {
@@ -254,11 +259,15 @@ const table = defineSession({
 })
 
 // @ts-expect-error: the input is not declared
-defineSession({ alarms: { remind: (tx, text: string) => tx.push('a', text) } })
+defineSession({ ttlSeconds: 3600, alarms: { remind: (tx, text: string) => tx.push('a', text) } })
 // @ts-expect-error: the input is not declared
-defineSession({ tasks: { remind: task(async (t, text: string) => t.emit(text)) } })
+defineSession({ ttlSeconds: 3600, tasks: { remind: task(async (t, text: string) => t.emit(text)) } })
 // @ts-expect-error: the handler takes another input
-defineSession({ inputs: { remind: shape<number>() }, tasks: { remind: task(async (t, text: string) => t.emit(text)) } })
+defineSession({
+  ttlSeconds: 3600,
+  inputs: { remind: shape<number>() },
+  tasks: { remind: task(async (t, text: string) => t.emit(text)) },
+})
 
 const apart = task(async (t, text: string) => t.emit(text), {
   done: tx => {
@@ -268,7 +277,12 @@ const apart = task(async (t, text: string) => t.emit(text), {
 await serve({
   lobby,
   table,
-  apart: defineSession({ state: { sent: false }, inputs: { apart: shape<string>() }, tasks: { apart } }),
+  apart: defineSession({
+    ttlSeconds: 3600,
+    state: { sent: false },
+    inputs: { apart: shape<string>() },
+    tasks: { apart },
+  }),
 })
 
 for await (const event of connect().session<typeof table>('table:1').pushes()) {
@@ -284,6 +298,7 @@ for await (const event of session.pushes()) if (event.type === 'push') expectTyp
 for await (const event of untyped.pushes()) if (event.type === 'push') expectType<any>()(event.value)
 
 const arena = defineSession({
+  ttlSeconds: 3600,
   state: { x: 0 },
   signals: { steer: z.number(), frame: shape<{ x: number }>(), cursor: relay<[number, number]>() },
   presence: shape<string>(),
@@ -334,12 +349,14 @@ await tab.call('reset')
 await (await cluster.login('arena:1', 'ada')).sendSignal('steer', 'left')
 
 const board = defineSession({
+  ttlSeconds: 3600,
   state: { title: '', editors: [] as string[] },
   presence: shape<{ x: number }>(),
   authorize: ({ user, state }) => state.editors.includes(user) && 'call',
   queries: { title: view => view.state.title, letter: (view, index: number) => view.state.title.charAt(index) },
 })
 defineSession({
+  ttlSeconds: 3600,
   // @ts-expect-error: not a permission
   authorize: () => true,
 })
@@ -354,6 +371,7 @@ expectType<number>()(usePresence(boardHandle)[0]!.value.x)
 
 // Streams
 const talks = defineSession({
+  ttlSeconds: 3600,
   state: { billed: 0 },
   memory: () => new Set<StreamSocket>(),
   saveMemory() {},
@@ -428,6 +446,7 @@ expectType<void>()(streamTypes.library.argument)
 
 // Streams that have only hooks.
 const echoes = defineSession({
+  ttlSeconds: 3600,
   state: { count: 0 },
   streams: { echo: { message: (tx, s, text: string) => s.send(`${expectType<number>()(tx.state.count)} ${text}`) } },
   calls: { all: tx => tx.streams.map(s => s.name) },
@@ -435,6 +454,7 @@ const echoes = defineSession({
 expectType<string>()(echoes.types.streams.echo.input)
 
 defineSession({
+  ttlSeconds: 3600,
   streams: { count: { outgoing: shape<number>() } },
   tasks: {
     write: task(async t => {

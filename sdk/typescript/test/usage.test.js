@@ -11,6 +11,7 @@ test("a run's time on the thread is reported, also after an await and a cancella
   const { peer } = await connectApp(
     t,
     defineSession({
+      ttlSeconds: 3600,
       calls: {
         async slow() {
           now += 10

@@ -89,6 +89,7 @@ function startRoute({ store, read = view => view.state.value }) {
   }
   let given, seen
   const box = defineSession({
+    ttlSeconds: 3600,
     state: { value: 'the default' },
     collections: { lines: list(), table: map() },
     calls: { store: tx => store(tx, given), keep },
@@ -153,7 +154,7 @@ function pathsOf(value) {
 }
 
 const at = (value, path) => path.reduce((parent, key) => parent[key], value)
-const typeWith = (state, calls) => ({ box: defineSession({ state, calls }) })
+const typeWith = (state, calls) => ({ box: defineSession({ ttlSeconds: 3600, state, calls }) })
 
 test('an assignment is stored at any depth, also if the default has its value', () =>
   fc.assert(
@@ -217,6 +218,7 @@ test('a default behaves like a plain value', async () => {
   const value = { list: [3, 1, 2], nested: { on: true } }
   const session = testSession(
     defineSession({
+      ttlSeconds: 3600,
       state: { value },
       calls: {
         use({ state }) {
@@ -235,6 +237,7 @@ test('a default behaves like a plain value', async () => {
 test('a read that is not awaited fails its run', async () => {
   const session = testSession(
     defineSession({
+      ttlSeconds: 3600,
       state: { sold: 0 },
       collections: { stock: map() },
       calls: {
@@ -261,7 +264,7 @@ test('work that outlives its run does not end the process, and other rejections 
     import { catchStrayErrors } from './dist/strays.js'
     catchStrayErrors({ error: (_, error) => console.log(error.message) })
     const later = async tx => { await new Promise(resolve => setTimeout(resolve)); ${failure} }
-    await testSession(defineSession({ collections: { stock: map() }, calls: { go(tx) { void later(tx) } } })).call('go')
+    await testSession(defineSession({ ttlSeconds: 3600, collections: { stock: map() }, calls: { go(tx) { void later(tx) } } })).call('go')
   `,
       ],
       { cwd: new URL('..', import.meta.url), encoding: 'utf8', stdio: 'pipe' },
@@ -273,6 +276,7 @@ test('work that outlives its run does not end the process, and other rejections 
 
 test('a session is migrated before its first request', async () => {
   const cents = defineSession({
+    ttlSeconds: 3600,
     stateVersion: 1,
     state: { cents: 0 },
     migrate({ state }) {
@@ -287,6 +291,7 @@ test('a session is migrated before its first request', async () => {
   })
   await assert.rejects(testSession(cents, { stateVersion: 2 }).query('price'), { code: 'no_app' })
   const returning = defineSession({
+    ttlSeconds: 3600,
     stateVersion: 1,
     migrate: ({ state }) => ({ cents: state.euros * 100 }),
     calls: { use() {} },
@@ -295,7 +300,10 @@ test('a session is migrated before its first request', async () => {
 })
 
 test('authorize gets a large integer claim exactly', async () => {
-  const type = defineSession({ authorize: ({ id, claims }) => id.startsWith(`doc:${claims.org}:`) && 'call' })
+  const type = defineSession({
+    ttlSeconds: 3600,
+    authorize: ({ id, claims }) => id.startsWith(`doc:${claims.org}:`) && 'call',
+  })
   const ask = session =>
     runLogin(type, { kind: 'authorize', session, identity: 'ada', claims: '{"org":1234567890123456789}' }, {})
   assert.deepEqual(

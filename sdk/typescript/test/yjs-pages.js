@@ -121,15 +121,14 @@ export class Pages {
         this.#memberWatchers.add(watcher)
         return () => this.#memberWatchers.delete(watcher)
       },
-      join: () => {
+      join: async ({ wait = true }) => {
+        if (wait) {
+          checkPlace()
+          checkWrite()
+        }
         joins++
-        return () => joins--
+        return async () => void joins--
       },
-      attach: async () => {
-        checkPlace()
-        checkWrite()
-      },
-      detach: async () => this.setPresence(tab, undefined),
       call: (method, input, options = {}) =>
         request(method, input, options, async () => {
           checkWrite()
@@ -145,6 +144,7 @@ export class Pages {
         }),
       pushes: options => this.#pushes(options),
       setPresence: value => {
+        if (value === undefined) return this.setPresence(tab, value)
         checkPlace()
         checkWrite()
         if (JSON.stringify(value)?.length > 4096) throw new BatonError('value_too_large', 'too large')

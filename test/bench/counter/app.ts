@@ -1,6 +1,7 @@
 import { defineSession, serve } from 'baton-sdk'
 
 const counter = defineSession({
+  ttlSeconds: 3600,
   state: { total: 0 },
   calls: {
     add: (tx, amount: number) => (tx.state.total += amount),

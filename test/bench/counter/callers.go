@@ -109,6 +109,14 @@ func (c *Callers) Load(rate int) harness.Load {
 	return harness.Load{Clients: len(c.counters), Rate: rate, Do: c.call}
 }
 
+// CreationLoad returns a load whose every operation is the first call of a new counter, which opens that counter.
+func (c *Callers) CreationLoad() harness.Load {
+	return harness.Load{Clients: len(c.counters), Do: func(ctx context.Context, i int) error {
+		c.counters[i] = counter{key: rand.Text(), node: i % len(c.endpoints)}
+		return c.call(ctx, i)
+	}}
+}
+
 // CallEach calls each counter once, which reveals a loss of its earlier calls.
 func (c *Callers) CallEach(ctx context.Context) error {
 	for i := range c.counters {

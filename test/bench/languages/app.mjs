@@ -3,6 +3,7 @@ import { defineSession, serve } from '../../../sdk/typescript/dist/index.js'
 
 await serve({
   typescript: defineSession({
+    ttlSeconds: 3600,
     state: { count: 0 },
     calls: {
       add(tx, n) {

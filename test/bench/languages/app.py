@@ -9,7 +9,7 @@ class Counter(BaseModel):
     count: int = 0
 
 
-python = baton.SessionType("python", state=Counter)
+python = baton.SessionType("python", ttl=3600, state=Counter)
 
 
 @python.call

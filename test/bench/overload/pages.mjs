@@ -19,12 +19,13 @@ const users = Array.from({ length: userCount }, (_, i) =>
     credentials: id => issuer.session(id).openToken({ identity: `user${i}` }),
   }),
 )
-const sessions = Array.from({ length: sessionCount }, (_, i) => users[i % userCount].session(`counter:page-${i}`))
+const sessions = new Array(sessionCount)
 
-const unopened = sessions.values()
+const unopened = sessions.keys()
 async function openSessions() {
-  for (const session of unopened) {
-    await session.open({ ttlSeconds: 3600 })
+  for (const i of unopened) {
+    const session = (sessions[i] = await users[i % userCount].create({ id: `counter:page-${i}`, ttlSeconds: 3600 }))
+    await session.join()
     if (session.state.is !== 'live') throw new Error(`${session.id} has no WebSocket: it is ${session.state.is}`)
   }
 }

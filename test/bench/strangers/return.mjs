@@ -55,6 +55,7 @@ function beProxy(port) {
 /** Serves the pages' sessions. */
 async function beApp(url) {
   const room = defineSession({
+    ttlSeconds: 3600,
     authorizeOpen: () => true,
     authorize: () => 'call',
     calls: { ring: tx => tx.push('rung') },
@@ -66,7 +67,7 @@ async function beApp(url) {
 
 /** Opens a page that listens to its session. The returned function resolves when a call's push has arrived. */
 function openPage(url, user, token) {
-  const session = connect({ nodes: [url], credentials: token, timeoutMs }).session(`room:${user}`)
+  const session = connect({ nodes: [url], credentials: token, timeoutMs }).session(`room:${user}`, { open: true })
   const pushes = session.pushes()
   return () => Promise.all([pushes.next(), session.call('ring')])
 }

@@ -29,6 +29,7 @@ async function beApp(url) {
     for (const end = performance.now() + ms; performance.now() < end;) continue
   }
   const room = defineSession({
+    ttlSeconds: 3600,
     state: { n: 0 },
     authorizeOpen: () => true,
     authorize: () => 'call',
@@ -57,11 +58,11 @@ async function measure(slowMs, seconds) {
   const env = { ...process.env, BATON_APP_TOKEN: await cluster.baton('token', 'create', 'app', '--role', 'app', '-q') }
   await once(fork(new URL(import.meta.url), ['--app-for', cluster.urls()[0]], { env }), 'message')
   const pageOf = user => connect({ nodes: cluster.urls(), credentials: issuer.tokenOf(user), timeoutMs: 120_000 })
-  const bob = pageOf('bob').session('room:bob')
+  const bob = pageOf('bob').session('room:bob', { open: true })
   const describe = times => `median ${times[times.length >> 1].toFixed(1)} ms, longest ${times.at(-1).toFixed(0)} ms`
   for (let turn = 1; turn <= turnCount; turn++) {
     const eve = pageOf(`eve${turn}`) // a new user has a full allowance
-    const sessions = Array.from({ length: sessionCount }, (_, i) => eve.session(`room:eve${turn}-${i}`))
+    const sessions = Array.from({ length: sessionCount }, (_, i) => eve.session(`room:eve${turn}-${i}`, { open: true }))
     await Promise.all(sessions.map(session => session.call('add')))
     const quiet = await timeCalls(bob, seconds / 2)
     let isOver = false

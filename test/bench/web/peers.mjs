@@ -103,7 +103,8 @@ export class Baton {
     ;[{ user: this.port, proc: this.proc }] = this.cluster.nodes
   }
   async join(receive) {
-    const s = (this.session = await connect({ nodes: this.cluster.urls() }).open())
+    const s = (this.session = await connect({ nodes: this.cluster.urls() }).create())
+    await s.join()
     const listen = async () => {
       for await (const event of s.pushes({ after: 0 })) receive(event.value)
     }

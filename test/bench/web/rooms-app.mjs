@@ -12,14 +12,16 @@ const steer = (players, id, [dx, dy]) => {
 
 await serve(
   {
-    board: defineSession({ signals: { cursor: relay() } }),
+    board: defineSession({ ttlSeconds: 3600, signals: { cursor: relay() } }),
     ticks: defineSession({
+      ttlSeconds: 3600,
       signals: { steer: shape(), frame: shape() },
       memory: () => ({}),
       onSignal: { steer: (live, keys, from) => steer(live.memory, from.id, keys) },
       tick: { hz: 20, run: live => live.sendSignal('frame', step(live.memory)) },
     }),
     alarms: defineSession({
+      ttlSeconds: 3600,
       state: { players: {} },
       calls: {
         start: tx => tx.setAlarm('tick', { afterMs: 50, everyMs: 50 }),

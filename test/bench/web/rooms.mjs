@@ -80,10 +80,10 @@ async function startBaton(size) {
       ),
     /** Opens a session, and returns handles that each have their own connection, to any node. */
     async join(type, count) {
-      const session = backend.session(`${type}:${opened++}`),
-        ticket = await session.open({ shared: true })
+      const session = await backend.create({ id: `${type}:${opened++}`, shared: true })
+      const { ticket } = session
       const pages = range(count).map(() => connect({ nodes: cluster.urls() }).resume(ticket))
-      for (const page of pages) await page.attach()
+      for (const page of pages) await page.join()
       return { session, pages }
     },
     async stop() {

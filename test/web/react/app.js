@@ -2,6 +2,7 @@
 import { defineSession, serve } from 'baton-sdk'
 
 const room = defineSession({
+  ttlSeconds: 3600,
   state: { messages: [] },
   authorizeOpen: () => true,
   authorize: ({ user }) => (user === 'viewer' ? 'listen' : 'call'),

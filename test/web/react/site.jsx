@@ -15,7 +15,7 @@ async function signIn() { return userName = window.nextUser }
 async function signOut() { userName = undefined }
 
 function Lounge({ id }) {
-  const session = useMemo(() => client.session(id), [id])
+  const session = useMemo(() => client.session(id, { open: true }), [id])
   return <><Room id={id} /><Visitors session={session} /><Seat session={session} /></>
 }
 

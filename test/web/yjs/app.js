@@ -3,7 +3,7 @@ import { defineYDoc, readYDoc } from 'baton-sdk/yjs'
 
 const definition = {
   state: { viewers: ['viewer'] },
-  authorizeOpen: () => ({ ttlSeconds: 'never' }),
+  authorizeOpen: () => true,
   authorize: ({ user, state }) => (state.viewers.includes(user) ? 'listen' : 'call'),
   calls: {
     setViewers(tx, viewers) {

@@ -13,7 +13,10 @@ const MiB = 1 << 20
 
 async function open(dev, id, user, options) {
   const doc = new Y.Doc(),
-    provider = new BatonProvider(connect({ nodes: dev.cluster.urls, credentials: user }), id, doc, options),
+    provider = new BatonProvider(connect({ nodes: dev.cluster.urls, credentials: user }), id, doc, {
+      open: true,
+      ...options,
+    }),
     errors = []
   provider.on('error', error => errors.push(error.appCode ?? error.code) && dev.log.push(`${user}: ${error.stack}`))
   await until(`${user} has synced`, () => provider.synced)
@@ -89,7 +92,7 @@ async function fill(dev) {
 }
 
 async function crowd(dev) {
-  const ticket = await backEnd({ nodes: dev.cluster.urls, token: 'dev' }).session('doc:crowd').open({ shared: true }),
+  const { ticket } = await backEnd({ nodes: dev.cluster.urls, token: 'dev' }).create({ id: 'doc:crowd', shared: true }),
     writers = []
   const viewer = await open(dev, { ticket: await narrow(ticket, 'listen') })
   while (writers.length < 66) writers.push(await open(dev, { ticket }))

@@ -16,11 +16,11 @@ const query = new URLSearchParams(location.search),
 const isOld = query.has('old'),
   client = connect({ credentials: user.name })
 const doc = new Y.Doc(),
-  provider = new BatonProvider(client, query.get('id'), doc, { schemaVersion: isOld ? 1 : 2 })
+  provider = new BatonProvider(client, query.get('id'), doc, { open: true, schemaVersion: isOld ? 1 : 2 })
 const askToReload = () => document.body.classList.add('outdated')
 provider.on('outdated', askToReload)
 provider.on('error', error => console.warn(`${error.appCode ?? error.code}: ${error.message}`))
-Object.assign(window, { provider, openAnother: id => new BatonProvider(client, id, new Y.Doc()) })
+Object.assign(window, { provider, openAnother: id => new BatonProvider(client, id, new Y.Doc(), { open: true }) })
 
 if (query.has('rich')) {
   const editor = (window.editor = new Editor({

@@ -14,7 +14,7 @@ const answer = [
 const model = new MockLanguageModelV4({ doStream: async () => ({ stream: ReadableStream.from(answer) }) })
 
 await serve({
-  doc: defineYDoc({ authorizeOpen: () => ({ ttlSeconds: 'never' }), authorize: () => 'call' }),
+  doc: defineYDoc({ authorizeOpen: () => true, authorize: () => 'call' }),
   chat: defineChat(turn => streamText({ ...turn, model })),
 })
 console.error('app', process.pid)

@@ -20,7 +20,7 @@ async function markMoment() {
 
 async function openDocument(dev, user) {
   const doc = new Y.Doc(),
-    provider = new BatonProvider(clientOf(dev, user), 'doc:plan', doc),
+    provider = new BatonProvider(clientOf(dev, user), 'doc:plan', doc, { open: true }),
     errors = []
   provider.on('error', error => errors.push(error.code))
   await until(`${user} has synced`, () => provider.synced)

@@ -91,6 +91,9 @@ func (s *Session) RecordedMembers() iter.Seq[*wire.Member] { return slices.Value
 // Expulsions implements handler.State.
 func (s *Session) Expulsions() *wire.Expulsions { return s.Expelled }
 
+// IsNew implements handler.State.
+func (*Session) IsNew() bool { return false }
+
 // AttachedMembers implements handler.State.
 func (s *Session) AttachedMembers() []handler.Member { return s.Attached }
 

@@ -7,7 +7,7 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
 from contextlib import aclosing, closing, contextmanager
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, cast, overload
 
 import httpx
 
@@ -15,7 +15,7 @@ from ._access import NOT_GIVEN, Access, Credentials, TokenAccess, UserAccess
 from ._cluster import Cluster, Operation, Outcome
 from ._connections import AsyncConnections, Connections
 from ._errors import BatonError, error_from_response
-from ._operations import ListedSession, OpenedBy, Revoked, SessionOperations, list_page, revoke
+from ._operations import Created, ListedSession, OpenedBy, Revoked, SessionOperations, create, list_page, revoke
 from ._pushes import Gap, Position, Push, PushReader, is_event_stream
 
 P = ParamSpec("P")
@@ -86,8 +86,16 @@ class _BackEnd(_ClientBase[C]):
 class _SessionBase(Generic[C]):
     def __init__(self, connections: C, cluster: Cluster, id: str) -> None:
         self.id = id
+        #: Gives a page access to the session. Only a handle from `create` may have it.
+        self.ticket: str | None = None
         self._connections: C = connections
         self._operations = SessionOperations(cluster, id)
+
+    def _adopt(self, created: Created) -> Self:
+        self.ticket = created.ticket
+        if created.life:
+            self._operations.headers["Baton-Life"] = created.life
+        return self
 
     @contextmanager
     def _reader(self, after: Position | None) -> Iterator[PushReader]:
@@ -163,7 +171,6 @@ def _awaitable(
 class Session(_SessionBase[Connections]):
     """A handle of one session. Its methods raise BatonError, and ValueError or TypeError for an invalid argument."""
 
-    open = _blocking(SessionOperations.open)
     close = _blocking(SessionOperations.close)
     call = _blocking(SessionOperations.call)
     query = _blocking(SessionOperations.query)
@@ -210,7 +217,6 @@ class Session(_SessionBase[Connections]):
 class AsyncSession(_SessionBase[AsyncConnections]):
     """Is Session for asyncio. A cancelled write may still take effect; pass your own idempotency key to repeat it."""
 
-    open = _awaitable(SessionOperations.open)
     close = _awaitable(SessionOperations.close)
     call = _awaitable(SessionOperations.call)
     query = _awaitable(SessionOperations.query)
@@ -256,6 +262,31 @@ class _Blocking(_ClientBase[Connections]):
     def session(self, id: str) -> Session:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return Session(self._connections, self._cluster, id)
+
+    def create(
+        self,
+        type: str | None = None,
+        *,
+        id: str | None = None,
+        ttl: int | Literal["never"] | None = None,
+        shared: bool = False,
+        identity: str = NOT_GIVEN,
+        secret: bytes | None = None,
+        timeout: float | None = None,
+    ) -> Session:
+        """Creates a session of a `type`, or with an `id`, and returns its handle.
+
+        With a type the id is generated, such as doc:~3f9a…, and nobody can open it again after the session has ended.
+        A user then needs the type's `authorize_open`, gets no `ticket`, and the options do not apply.
+
+        `ttl` is how long a session without a type lives after its last use: 3,600 seconds by default, 90 days at most,
+        or "never". `shared` lets several clients attach at once. `identity` is the user to whom the session belongs.
+        `secret` has 32 bytes and is random by default. If the id is in use, create returns the session again for the
+        same secret, and otherwise raises SessionExistsError.
+        """
+        operation = create(self._cluster, type, id, ttl, shared, identity, secret, timeout)
+        created = _run(self._connections, self._cluster.access, operation)
+        return self.session(created.id)._adopt(created)
 
     @overload
     def list(
@@ -312,6 +343,22 @@ class _Async(_ClientBase[AsyncConnections]):
     def session(self, id: str) -> AsyncSession:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return AsyncSession(self._connections, self._cluster, id)
+
+    async def create(
+        self,
+        type: str | None = None,
+        *,
+        id: str | None = None,
+        ttl: int | Literal["never"] | None = None,
+        shared: bool = False,
+        identity: str = NOT_GIVEN,
+        secret: bytes | None = None,
+        timeout: float | None = None,
+    ) -> AsyncSession:
+        """Is Client.create for asyncio."""
+        operation = create(self._cluster, type, id, ttl, shared, identity, secret, timeout)
+        created = await _run_async(self._connections, self._cluster.access, operation)
+        return self.session(created.id)._adopt(created)
 
     @overload
     def list(

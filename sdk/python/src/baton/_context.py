@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Generic, Literal, TypeVar, overload
+from typing import Any, Generic, TypeVar, overload
 
 from ._codec import Codec, dump_input
 from ._errors import InvalidValueError
@@ -57,12 +57,8 @@ class TaskProgress:
 class NewSession:
     """The session that a message opens."""
 
-    #: It expires after so many seconds without use: 90 days at most, or "never". The default is an hour.
-    ttl: int | Literal["never"] | None = None
     #: The user to whom it belongs.
     identity: str | None = None
-    #: Lets in other users than `identity`.
-    shared: bool | None = None
 
 
 @dataclass(frozen=True)
@@ -251,14 +247,15 @@ class Tx(View[S]):
     @overload
     def send(self, to: str, call: str, input: object = None, *, open: bool | NewSession = False) -> None: ...
     def send(self, to: str, call: Function | str, input: object = OMITTED, *, open: bool | NewSession = False) -> None:
-        """Sends a message, which runs a call of the session `to`. With `open` it opens that session if it does not exist.
+        """Sends a message, which runs a call of the session `to`. With `open` it opens that session if it does not exist,
+        unless its id is from `create`.
 
         A message takes effect once and in order, after this transaction, or else returns to `on_failure`. Its reply is dropped.
         """
         if not to:
             raise InvalidValueError("send needs the receiver's id, such as lobby:main")
         new = NewSession() if open is True else open
-        options = _present(ttl_s=new.ttl, identity=new.identity, shared=new.shared) if new else None
+        options = _present(identity=new.identity, shared=True) if new else None
         self._ledger.check_sent(input, "input")
         text = _encode_input(call, input, reveals=False)
         self._add(
@@ -375,6 +372,10 @@ class Tx(View[S]):
         """Deletes the session."""
         self._exchange.check_open()
         self._closes = True
+
+    def shorten_ttl(self) -> None:
+        """Gives the session the `ttl` of its type, even if its own is longer. Only `migrate` may call it."""
+        raise InvalidValueError("only migrate can shorten the TTL")
 
     def _load_streams(self) -> Streams:
         if self._streams is None:

@@ -164,6 +164,8 @@ class Definition:
     """All that a session type has declared."""
 
     shape: Shape[Any]
+    #: In seconds, or "never".
+    ttl: int | str
     #: By the kind of run, and by name.
     handlers: dict[str, dict[str, Handler]] = field(
         default_factory=lambda: {"call": {}, "query": {}, "alarm": {}, "task": {}}
@@ -187,7 +189,7 @@ class Definition:
         """Returns the type's entry in the message hello. Raises an exception for an annotation that Pydantic cannot use."""
         if "authorize_open" in self.hooks and "authorize" not in self.hooks:
             raise TypeError("authorize_open needs authorize, which admits the user to the new session")
-        entry: Message = {}
+        entry: Message = {"ttl_s": self.ttl}
         for kind, plural in [("call", "calls"), ("query", "queries"), ("alarm", "alarms"), ("task", "tasks")]:
             for handler in self.handlers[kind].values():
                 handler.check_types(kind)

@@ -25,17 +25,26 @@ class _NoLedger(Ledger):
 class Migration(Tx[dict[str, Any]]):
     """Its state has the fields as they are stored, whether or not the type's class declares them."""
 
-    __slots__ = ("_fields",)
+    __slots__ = ("_fields", "_shortens_ttl")
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         super().__init__(definition, message, exchange, base)
         self._ledger = _NoLedger()
+        self._shortens_ttl = False
         self._fields = {key: json.loads(text) for key, text in base.items()}
 
     @property
     def state(self) -> dict[str, Any]:
         self._exchange.check_open()
         return self._fields
+
+    def shorten_ttl(self) -> None:
+        self._exchange.check_open()
+        self._shortens_ttl = True
+
+    def _finish(self) -> tuple[bytes, State | None]:
+        fields, state = super()._finish()
+        return fields + b',"shorten_ttl":true' if self._shortens_ttl else fields, state
 
     def _read_replaced(self, selection: Message, check: Callable[[Message], None]) -> None:
         pass

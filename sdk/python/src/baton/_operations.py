@@ -109,6 +109,41 @@ def list_page(
     return sessions, page.get("next") or ""
 
 
+class Created(NamedTuple):
+    """A new session. A login gets no ticket, and a back end no life."""
+
+    id: str
+    ticket: str | None
+    life: str | None
+
+
+def create(
+    cluster: Cluster,
+    type: str | None,
+    id: str | None,
+    ttl: int | Literal["never"] | None,
+    shared: bool,
+    identity: str,
+    secret: bytes | None,
+    timeout: float | None,
+) -> Operation[Created]:
+    """Creates a session of a type, whose id the node derives from the idempotency key, or else the session with an id."""
+    if type is not None and id is None and ttl is None:
+        method, path = "POST", f"/v1/sessions?type={_escape(type)}"
+    elif type is None and id is not None:
+        method, path = "PUT", f"/v1/sessions/{_escape(id)}"
+    else:
+        raise InvalidValueError("create takes a type or an id, and a ttl only with an id")
+    secret_text = base64.b64encode(secrets.token_bytes(32) if secret is None else secret).decode()
+    body = _encode_options(ttl_s=ttl, shared=shared, identity=restriction("identity", identity), secret=secret_text)
+    headers = {"Content-Type": "application/json", "Idempotency-Key": secrets.token_hex(16)}
+    _, response = yield from cluster.send(method, path, headers, body, timeout)
+    result = _decode(response)
+    if id is not None and not result.get("ticket"):
+        raise SessionExistsError("session_exists", "the id is in use: call the session, or choose another id")
+    return Created(id or result["id"], result.get("ticket"), response.headers.get("Baton-Life"))
+
+
 class SessionOperations:
     """The methods that Session and AsyncSession share."""
 
@@ -117,30 +152,6 @@ class SessionOperations:
         self.path = f"/v1/sessions/{_escape(id)}"
         #: Of every request. A login's Baton-Life keeps the handle from reaching or opening a later session with this id.
         self.headers: dict[str, str] = {}
-
-    def open(
-        self,
-        *,
-        ttl: int | Literal["never"] | None = None,
-        shared: bool = False,
-        identity: str = NOT_GIVEN,
-        secret: bytes | None = None,
-        timeout: float | None = None,
-    ) -> Operation[str]:
-        """Creates the session and returns its ticket, which gives a page access to it.
-
-        The session expires after `ttl` seconds without a call: 3,600 by default, 90 days at most, or "never".
-        `shared` lets several clients attach at once. `identity` is the user to whom it belongs.
-        `secret` has 32 bytes and is random by default. If the session exists, open returns the
-        ticket again for the same secret, and otherwise raises SessionExistsError.
-        """
-        secret_text = base64.b64encode(secrets.token_bytes(32) if secret is None else secret).decode()
-        body = _encode_options(ttl_s=ttl, shared=shared, identity=restriction("identity", identity), secret=secret_text)
-        _, response = yield from self._send("PUT", "", body, timeout, secrets.token_hex(16))
-        ticket: str | None = _decode(response).get("ticket")
-        if not ticket:
-            raise SessionExistsError("session_exists", "the id is in use: call the session, or choose another id")
-        return ticket
 
     def close(self, *, timeout: float | None = None) -> Operation[None]:
         """Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id."""

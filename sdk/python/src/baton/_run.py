@@ -69,7 +69,7 @@ async def _run_without_reply(definition: Definition, run: Message, tx: Tx[Any]) 
         raise LookupError(f"the session type has no hook for {kind}")
     elif kind == "failure":
         await definition.hooks[kind](tx, _failure(run, tx))
-    elif kind == "expiry":
+    elif kind in ("create", "expiry"):
         await definition.hooks[kind](tx)
     else:
         await definition.hooks[kind](tx, member_of(run["member"]))
@@ -166,7 +166,7 @@ async def run_login(definition: Definition, run: Message, exchange: Exchange) ->
     """Returns the message result, or miss. The node sends the state only to a hook that has tried to read it."""
     hook = definition.hooks[run["kind"]]
     if run["kind"] == "authorize_open":
-        reply = _open_reply(await hook(Applicant(run["session"], run["identity"], claims_of(run))))
+        reply = _open_reply(definition, await hook(Applicant(run["session"], run["identity"], claims_of(run))))
     else:
         login: Login[Any] = Login(definition, run, exchange)
         try:
@@ -187,11 +187,9 @@ def _permission_reply(permission: object) -> Message:
     return {"permission": permission} if permission else {}
 
 
-def _open_reply(answer: object) -> Message:
+def _open_reply(definition: Definition, answer: object) -> Message:
     if not answer:
         return {}
-    if answer == "never":
-        return {"forever": True}
-    if isinstance(answer, (int, float)) and 1 <= answer <= 90 * 86400:
-        return {"ttl_ms": (3600 if answer is True else answer) * 1000}
-    raise TypeError(f'authorize_open must return a bool, a TTL of 1 second to 90 days, or "never", not {answer!r}')
+    if answer is not True:
+        raise TypeError(f"authorize_open must return a bool, not {answer!r}: the session type has the ttl")
+    return {"forever": True} if definition.ttl == "never" else {"ttl_ms": definition.ttl * 1000}

@@ -19,6 +19,7 @@ P = ParamSpec("P")
 
 #: Each permission includes those before it: read pushes and run queries; also call; also close the session.
 Permission = Literal["listen", "call", "close"]
+TTL = int | Literal["never"]
 
 
 @dataclass
@@ -71,24 +72,31 @@ class SessionType(Generic[S]):
     signals in `relay`. The methods are decorators of `async` functions, and return them unchanged. A handler's
     input is validated by its annotation, and input that is invalid fails with `bad_payload`.
 
+    A session expires when nobody has used it for `ttl` seconds, whoever has opened it: 90 days at most, or "never". An
+    existing session gets a longer TTL when it is next used, and a shorter one only by `tx.shorten_ttl()` in `migrate`.
+
     Raise `state_version` for a change that the former app cannot read. An app never gets a session of a higher version.
     """
 
     @overload
     def __init__(
-        self: "SessionType[NoState]", name: str, *, relay: Sequence[str] = (), state_version: int = 0
+        self: "SessionType[NoState]", name: str, *, ttl: TTL, relay: Sequence[str] = (), state_version: int = 0
     ) -> None: ...
     @overload
-    def __init__(self, name: str, *, state: type[S], relay: Sequence[str] = (), state_version: int = 0) -> None: ...
     def __init__(
-        self, name: str, *, state: type[Any] = NoState, relay: Sequence[str] = (), state_version: int = 0
+        self, name: str, *, ttl: TTL, state: type[S], relay: Sequence[str] = (), state_version: int = 0
+    ) -> None: ...
+    def __init__(
+        self, name: str, *, ttl: TTL, state: type[Any] = NoState, relay: Sequence[str] = (), state_version: int = 0
     ) -> None:
         check_name("session type", name)
         if type(state_version) is not int or not 0 <= state_version < 1 << 32:
             raise ValueError(f"state_version must be an integer from 0 to 4294967295, not {state_version!r}")
+        if ttl != "never" and (type(ttl) is not int or not 1 <= ttl <= 90 * 86400):
+            raise ValueError(f'ttl must be a whole number of seconds up to 90 days, or "never", not {ttl!r}')
         self.name = name
         self._definition = Definition(
-            Shape(state), relayed=[relay] if isinstance(relay, str) else list(relay), state_version=state_version
+            Shape(state), ttl, relayed=[relay] if isinstance(relay, str) else list(relay), state_version=state_version
         )
         for signal in self._definition.relayed:
             check_name("signal", signal)
@@ -201,12 +209,22 @@ class SessionType(Generic[S]):
             raise ValueError("migrate needs a state_version of at least 1")
         return self._hook("migrate", hook)
 
+    def on_create(self, hook: Callable[[Tx[S]], Async[None]]) -> Callable[[Tx[S]], Async[None]]:
+        """Runs once for each new session, whoever opens it, before `authorize` and all other handlers. `tx.identity` is the opener.
+
+        If it raises, requests fail with `upgrade_failed`, and it is retried. It never runs for a session that is older than the hook.
+        """
+        return self._hook("create", hook)
+
     def on_join(self, hook: Callable[[Tx[S], Member], Async[None]]) -> Callable[[Tx[S], Member], Async[None]]:
-        """Runs when a member's first tab attaches, before its calls. If it raises, nothing is changed, and `on_leave` will not run for it."""
+        """Runs when a member's first tab joins, before its calls. `tx.members` has the member already.
+
+        If it raises, the member is refused: its join and its calls fail with the AppError, or else with `permission_denied`.
+        """
         return self._hook("join", hook)
 
     def on_leave(self, hook: Callable[[Tx[S], Member], Async[None]]) -> Callable[[Tx[S], Member], Async[None]]:
-        """Runs when a member's last tab has detached, or has been without a connection for three seconds."""
+        """Runs when a member's last tab has left, or has been without a connection for three seconds, and its streams have closed."""
         return self._hook("leave", hook)
 
     def on_expiry(self, hook: Callable[[Tx[S]], Async[None]]) -> Callable[[Tx[S]], Async[None]]:
@@ -231,12 +249,10 @@ class SessionType(Generic[S]):
         """
         return self._hook("authorize", hook)
 
-    def authorize_open(
-        self, hook: Callable[[Applicant], Async[int | Literal["never"]]]
-    ) -> Callable[[Applicant], Async[int | Literal["never"]]]:
-        """Returns whether a user may open a session that does not exist. The user becomes its opener, and then `authorize` runs.
+    def authorize_open(self, hook: Callable[[Applicant], Async[bool]]) -> Callable[[Applicant], Async[bool]]:
+        """Returns whether a user may open a session that does not exist.
 
-        With True the session expires after an hour without use. Return a number of seconds, up to 90 days, or "never" for another TTL.
+        The user becomes its opener, and then `on_create` and `authorize` run.
         """
         return self._hook("authorize_open", hook)
 

@@ -104,7 +104,7 @@ class Baton:
         self.errors_left = 0
         self.questions = {}
         self.error = None
-        type = baton.SessionType("agent")
+        type = baton.SessionType("agent", ttl=3600)
         self.agent = Agent(type, make_graph(script, self.world), history=script.history)
 
         @type.call

@@ -1,7 +1,7 @@
 import { Connection } from './connection.js'
 import { HTTPTransport } from './http.js'
 import { type Credentials, Login } from './login.js'
-import { type OpenOptions, type RequestOptions, Session, type Shared } from './session.js'
+import { type CreateOptions, type RequestOptions, Session, type Shared, type TicketOptions } from './session.js'
 import { Starts } from './starts.js'
 import type { AnyType } from './types.js'
 import { refuseEmpty } from './values.js'
@@ -62,11 +62,11 @@ export abstract class BaseClient {
   /**
    * Returns a handle of a session, without a request. `T` is `typeof` a result of `defineSession`.
    *
-   * With `credentials` the handle is a login: the `authorize` of the session's type decides what it may do. Its first use
-   * opens a missing session if the type's `authorizeOpen` allows that, unless `open` is false. Once it has reached a
-   * session, it never opens the id again, and never reaches a later session of that id.
+   * With `credentials` the handle is a login: the `authorize` of the session's type decides what it may do. With `open`, its first
+   * use opens a missing session if the type's `authorizeOpen` allows that; a back end's calls do so in any case. Once a login has
+   * reached a session, it never opens the id again, and never reaches a later session of that id. No handle opens an id from `create`.
    */
-  session<T extends AnyType = AnyType>(id: string, { open = true } = {}): Session<T> {
+  session<T extends AnyType = AnyType>(id: string, { open = false } = {}): Session<T> {
     return new Session(this.shared, id, { token: this.#token, open })
   }
 
@@ -113,8 +113,19 @@ export abstract class BaseClient {
     } while (after)
   }
 
-  /** Opens a session with a generated id, as `session.open` does, and returns its handle. */
-  open<T extends AnyType = AnyType>(options: OpenOptions = {}): Promise<Session<T>> {
-    return Session.openUnnamed(this.shared, this.#token, options)
+  /**
+   * Creates a session of a type, and returns its handle. The id is generated, such as `doc:~3f9a…`, and nobody can open it again after
+   * the session has ended. A user gets a login, and needs the type's `authorizeOpen`. A back end also gets the session's `ticket`.
+   */
+  create<T extends AnyType = AnyType>(type: string, options?: CreateOptions): Promise<Session<T>>
+  /**
+   * Creates a session with a `ticket`, which a user's handle uses instead of a login. A user needs an open token, or credentials that
+   * allow the id. It fails with `session_exists` if the id is in use.
+   */
+  create<T extends AnyType = AnyType>(options?: TicketOptions): Promise<Session<T>>
+  create(type: string | TicketOptions = {}, options: CreateOptions = {}): Promise<Session> {
+    return typeof type === 'string'
+      ? Session.createOfType(this.shared, this.#token, type, options)
+      : Session.createWithTicket(this.shared, this.#token, type)
   }
 }

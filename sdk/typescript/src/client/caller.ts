@@ -76,7 +76,7 @@ export class Caller extends Attachment {
     private readonly listens: boolean,
     options: AttachmentOptions,
   ) {
-    super(access, { ...options, ready: listens || options.opening ? undefined : access.starts.of(access.id) })
+    super(access, { ...options, ready: listens ? undefined : access.starts.of(access.id) })
   }
 
   /** Somebody waits for an outcome. */

@@ -20,6 +20,7 @@ const clientFrames = {
       identityTag: 64,
       guest: 526,
       tab: 540,
+      listen: 541,
     },
   ],
   attach: [

@@ -46,8 +46,9 @@ export class Page {
     () => this.#callers.guest,
     () => this.access.starts.of(this.access.id) !== undefined,
   )
-  /** The reasons to be a member, beside a presence: `attach`, each `join`, each stream, and each call or `attach` that is under way. */
+  /** The reasons to be a member: each `join`, each stream, and each call that is under way. */
   readonly #reasons = new Set<object>()
+  #joins = 0
   /** The streams that no guest has yet. */
   readonly #newStreams = new Set<StreamLink>()
   #detaches = 0
@@ -59,7 +60,6 @@ export class Page {
   readonly #callers: { guest?: Caller; reader?: Caller } = {}
   readonly #leaving = new Set<Promise<void>>()
   #receiver: SignalReceiver | undefined
-  #opener: Caller | undefined
   /** When an attachment that has failed may be tried again. After a refusal that is never, until something revives it. */
   readonly #retryAt = { guest: 0, receiver: 0 }
   readonly #noPlaceAt = { guest: -Infinity, reader: -Infinity }
@@ -69,7 +69,7 @@ export class Page {
   #unwatchLogin = (): void => {}
 
   constructor(
-    public access: Access,
+    readonly access: Access,
     private readonly owner: PageOwner,
   ) {
     this.#login = access.tokens.login
@@ -125,68 +125,57 @@ export class Page {
     })
   }
 
-  async attach(limit: Limit): Promise<void> {
-    const detaches = this.#detaches
-    this.#reasons.add(limit)
-    this.#revive()
+  /** Opens the page's session. The page does not become a member, and goes on as after a query. */
+  async open(limit: Limit, opening: Opening): Promise<void> {
+    const reader = this.#add((this.#callers.reader = new Caller(this.access, true, { opening })))
     try {
-      await this.#caller('guest').whenAttached(limit)
-      if (detaches === this.#detaches) this.#reasons.add(attached)
-    } finally {
-      this.#reasons.delete(limit)
-      this.#reconcileIn(0)
-    }
-  }
-
-  /** Opens a session, and goes on as its member with this access. */
-  async open(access: Access, limit: Limit, opening: Opening): Promise<void> {
-    const guest = this.#add((this.#opener = new Caller(access, false, { opening })))
-    try {
-      await guest.whenAttached(limit)
+      await reader.whenAttached(limit)
     } catch (error) {
-      guest.end()
+      reader.end()
       throw error
-    } finally {
-      this.#opener = undefined
     }
-    this.#reasons.add(attached)
-    this.use(access, guest)
+    this.#usedUntil.reader = now() + idleMs
+    this.#reconcileIn(0)
   }
 
-  /** Moves what the page wants to another access. */
-  use(access: Access, guest?: Caller): void {
-    for (const stream of this.#newStreams) stream.cancel(detachedEnd())
-    this.#receiver?.end()
-    this.#leave('guest')
-    this.#leave('reader')
-    this.access = access
-    if (guest) {
-      this.#callers.guest = guest
-      this.#onState(guest)
-    }
-    this.#revive()
-  }
-
-  /** Makes the page a member until the returned function is called. */
-  join(): () => void {
+  /** Makes the page a member until the resulting function is called, or the signal aborts; see Session.join. */
+  async join(limit: Limit, waits: boolean): Promise<() => Promise<void>> {
     const reason = {}
-    this.#reasons.add(reason)
-    this.#revive()
-    return () => {
-      this.#reasons.delete(reason)
+    const release = () => {
+      limit.signal?.removeEventListener('abort', leave)
       this.#reconcileIn(0)
+      return this.#reasons.delete(reason) && --this.#joins === 0
     }
+    const leave = async () => {
+      if (release()) await this.#leaveWhenSettled()
+    }
+    limit.signal?.addEventListener('abort', leave)
+    this.#reasons.add(reason)
+    this.#joins++
+    this.#revive()
+    try {
+      if (waits) await this.#caller('guest').whenAttached(limit)
+    } catch (error) {
+      release()
+      throw error
+    }
+    return leave
   }
 
-  async detach(): Promise<void> {
-    this.#detaches++
-    this.#reasons.delete(attached)
-    this.#usedUntil.guest = this.#usedUntil.reader = 0
+  /** Cancels the streams of a session that was closed, and waits until the page has left. */
+  async forgetSession(): Promise<void> {
     this.clearPresence()
     for (const stream of [...this.#newStreams, ...(this.#callers.guest?.streams ?? [])]) {
       stream.cancel(detachedEnd())
       this.#reasons.delete(stream)
     }
+    await this.#leaveWhenSettled()
+  }
+
+  /** Waits for all earlier requests, and then leaves the session, unless the page has a reason to stay by then. */
+  async #leaveWhenSettled(): Promise<void> {
+    this.#detaches++
+    this.#usedUntil.guest = this.#usedUntil.reader = 0
     do {
       await Promise.all([this.settled(), this.#callers.reader?.settled()])
       await new Promise<void>(resolve => after(0, resolve))
@@ -256,7 +245,7 @@ export class Page {
   }
 
   get #wantsGuest(): boolean {
-    return this.#reasons.size > 0 || this.#sender.hasPresence || now() < this.#usedUntil.guest
+    return this.#reasons.size > 0 || now() < this.#usedUntil.guest
   }
 
   /** Lets the attachments that were refused try again at once. */
@@ -367,7 +356,6 @@ export class Page {
     this.#attachments.delete(attachment)
     this.#followers.delete(attachment as Follower)
     if (this.#attachments.size === 0) this.#unwatchLogin()
-    if (attachment === this.#opener) this.#opener = undefined
     if (attachment === this.#callers.reader) delete this.#callers.reader
     if (attachment === this.#receiver) {
       this.#receiver = undefined
@@ -412,9 +400,7 @@ export class Page {
   /** Reports the state of the attachment that matters most. One that is just beginning yields to one that is live. */
   #report(end?: State): void {
     const { guest, reader } = this.#callers
-    const all = [guest, ...this.#followers, this.#receiver, reader, this.#opener].filter(
-      attachment => attachment !== undefined,
-    )
+    const all = [guest, ...this.#followers, this.#receiver, reader].filter(attachment => attachment !== undefined)
     this.#state =
       (all.find(attachment => attachment.hasBeenLive) ?? all[0])?.state ??
       end ??
@@ -424,5 +410,3 @@ export class Page {
 }
 
 const idle: State = { is: 'idle' }
-/** The reason that `attach` and `open` give. */
-const attached = {}

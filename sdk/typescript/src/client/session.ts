@@ -54,24 +54,41 @@ export interface WriteOptions extends RequestOptions {
    * HTTP. The client's own retries need no key.
    */
   idempotencyKey?: string
-  /** Opens the session first if it does not exist. Only for back ends: a login does so by itself. */
+  /** Opens the session first if it does not exist, as a handle with `open` does. */
   open?: boolean
 }
 
-export interface OpenOptions extends RequestOptions {
-  /** The session expires after it has been unused for so long: 90 days at most, or 'never'. The default is an hour. */
-  ttlSeconds?: number | 'never'
-  /** Lets all users with the ticket in, not only the user who opens the session. */
-  shared?: boolean
+export interface JoinOptions extends RequestOptions {
+  /** The page leaves when it aborts, also after it has joined. */
+  signal?: AbortSignal
   /**
-   * Lets a quota delete the session while nobody uses it, to make room for another session of its user. By default, that
-   * holds for a session that a page opens without `shared` and `ttlSeconds`.
+   * With false, `join` resolves at once, and `membership` has the outcome. A page that was refused then tries again when its
+   * user's access may have changed.
    */
-  disposable?: boolean
+  wait?: boolean
+}
+
+/** The options of `create` with a type. A login has none of the last three. */
+export interface CreateOptions extends RequestOptions {
+  /** Lets all users with the ticket in, not only the user to whom the session belongs. */
+  shared?: boolean
   /** The user to whom the session belongs. Only for back ends. */
   identity?: string
-  /** 32 bytes in base64. The default is random. Repeating `open` with the same secret returns the ticket again. */
+  /** 32 bytes in base64. The default is random. Repeating `create` with the same id and secret returns the session again. */
   secret?: string
+}
+
+/** The options of `create` without a type. */
+export interface TicketOptions extends CreateOptions {
+  /** The default is a generated id without a type. */
+  id?: string
+  /** How long a session without a type lives after its last use: 90 days at most, or 'never'. The default is an hour. */
+  ttlSeconds?: number | 'never'
+  /**
+   * Lets a quota delete a session without a type while nobody uses it, to make room for another session of its user. By
+   * default, that holds for a session that a page creates without `shared` and `ttlSeconds`.
+   */
+  disposable?: boolean
 }
 
 export interface RevokeOptions extends RequestOptions {
@@ -126,6 +143,7 @@ export class Session<T extends AnyType = AnyType> {
   readonly #tokens: Tokens
   readonly #watchers = new Set<() => void>()
   readonly #token: string | undefined
+  readonly #opens: boolean
   #id: string
   #ticket: string | undefined
   #page: Page | undefined
@@ -138,21 +156,46 @@ export class Session<T extends AnyType = AnyType> {
     this.#tokens = new Tokens(shared.login)
     this.#id = id
     this.#token = access.token
+    this.#opens = access.open ?? false
     if (access.ticket) this.#useTicket(access.ticket)
     else if (!access.token && shared.login.credentials)
       this.#page = this.#newPage(this.#newAccess({ id, open: access.open }))
   }
 
-  /** Opens a session whose id is derived from a nonce. No other user can rely on such an id, so each may open it. */
-  static async openUnnamed<T extends AnyType>(
+  /** Creates a session of a type. The node derives the id from the request's idempotency key, which only this call knows. */
+  static async createOfType<T extends AnyType>(
     shared: Shared,
     token: string | undefined,
-    options: OpenOptions,
+    type: string,
+    options: CreateOptions,
   ): Promise<Session<T>> {
+    const refused = ['id', 'ttlSeconds', 'disposable', ...(token ? [] : ['shared', 'identity', 'secret'])]
+    const option = refused.find(name => name in options)
+    if (option) throw new TypeError(`${token ? 'create' : "a user's create"} with a type has no option ${option}`)
+    const route = {
+      verb: 'POST',
+      path: `/v1/sessions?type=${pathSegment(type)}`,
+      body: token ? encodeOpen(options) : noBytes,
+    }
+    const { body, headers } = await Session.#ofCluster(shared, token).#send(route, options, randomKey())
+    const { id, ticket } = decodeReply(body)
+    const session = new Session<T>(shared, id, { token, ticket })
+    if (session.#page) session.#page.access.known = headers.get('baton-life') ?? undefined
+    return session
+  }
+
+  /** Creates a session that has a ticket. Its default id derives from a nonce, so no other user can rely on that id. */
+  static async createWithTicket<T extends AnyType>(
+    shared: Shared,
+    token: string | undefined,
+    options: TicketOptions,
+  ): Promise<Session<T>> {
+    refuseEmpty(options, 'id')
     const nonce = randomBytes(16)
-    const id = toHex(crypto.subtle ? (await sha256('id', nonce)).subarray(0, 16) : nonce) // only secure pages have SHA-256
+    // Only secure pages have SHA-256.
+    const id = options.id ?? toHex(crypto.subtle ? (await sha256('id', nonce)).subarray(0, 16) : nonce)
     const session = new Session<T>(shared, id, { token })
-    await session.#open(options, nonce, false)
+    await session.#open(options, nonce)
     return session
   }
 
@@ -164,9 +207,14 @@ export class Session<T extends AnyType = AnyType> {
     options: RequestOptions,
     body?: object,
   ): Promise<any> {
+    return Session.#ofCluster(shared, token).#ask(path, options, body)
+  }
+
+  /** Returns a handle for the routes that name no session. */
+  static #ofCluster(shared: Shared, token: string | undefined): Session {
     const cluster = new Session(shared, '-', { token })
     cluster.#id = ''
-    return cluster.#ask(path, options, body)
+    return cluster
   }
 
   // Vue wraps untagged objects in proxies, which have no private fields.
@@ -176,7 +224,7 @@ export class Session<T extends AnyType = AnyType> {
   get id(): string {
     return this.#id
   }
-  /** The ticket from `open` or `resume`. It gives access to the session: see `narrow`. */
+  /** The ticket from `create` or `resume`. It gives access to the session: see `narrow`. */
   get ticket(): string | undefined {
     return this.#ticket
   }
@@ -202,38 +250,15 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Creates the session, and returns its ticket. It fails with `session_exists` if the id is in use. A handle
-   * without an API token uses the ticket from then on, and is attached: see `attach`.
+   * Makes the page a member of the session, and resolves to a function that leaves. Without this, a page is a member while it
+   * has a stream, and for ten seconds after a call or a signal. Each `join` counts by itself, so several parts of a page can share
+   * a handle. Leaving waits for the outcome of all earlier requests, and never fails.
+   *
+   * It needs a ticket or a login with the permission `call`. It fails with the AppError of the type's `onJoin`, and with `too_many`
+   * if 64 tabs are attached. After a refusal it also revives the handle's listeners.
    */
-  open(options: OpenOptions = {}): Promise<string> {
-    return this.#open(options, randomBytes(16), true)
-  }
-
-  /**
-   * Makes the page a member of the session until `detach`: the session does not expire, and its hooks see the page join
-   * and leave. Without this, a page is a member from a call until ten seconds after its last call. It needs a ticket
-   * or a login with the permission `call`, and fails with `too_many` if the session has 64 members. After a refusal it also
-   * revives the handle's listeners and presence.
-   */
-  async attach(options: RequestOptions = {}): Promise<void> {
-    await this.#needPage().attach(this.#limit(options))
-  }
-
-  /**
-   * Makes the page a member until the returned function is called. Each `join` counts by itself, so several parts of a page
-   * can share a handle. It does not wait: `membership` has the outcome.
-   */
-  join(): () => void {
-    return this.#needPage().join()
-  }
-
-  /**
-   * Undoes `attach` and `setPresence`, cancels the streams, and waits for the outcome of all earlier requests. It then
-   * leaves the session, unless something else keeps the page a member by then. It never fails. Listeners go on, and so
-   * may later requests.
-   */
-  async detach(): Promise<void> {
-    await this.#page?.detach()
+  async join({ wait = true, ...options }: JoinOptions = {}): Promise<() => Promise<void>> {
+    return this.#needPage().join(this.#limit(options), wait)
   }
 
   /** Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. */
@@ -244,7 +269,7 @@ export class Session<T extends AnyType = AnyType> {
     } catch (error) {
       if (!hasCode(error, 'unknown_session', 'session_closed', 'session_expired')) throw error
     }
-    await this.detach()
+    await this.#page?.forgetSession()
   }
 
   /**
@@ -281,7 +306,7 @@ export class Session<T extends AnyType = AnyType> {
     const { body, node } = await this.#send(
       {
         verb: 'POST',
-        path: `/listen-tokens${options.open ? '?open' : ''}`,
+        path: `/listen-tokens${options.open || this.#opens ? '?open' : ''}`,
         body: encodeJSON({ ttl_s: options.ttlSeconds }),
       },
       options,
@@ -380,8 +405,8 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Shows a value of up to 4 KiB to the other clients, and makes the page a member, until `detach` or until the page passes undefined.
-   * The page restores the value whenever it has reconnected. Otherwise it is like `sendSignal`.
+   * Shows a value of up to 4 KiB to the other clients while the page is a member, until the page passes undefined. It does not
+   * `join`. The page restores the value whenever it has reconnected. Otherwise it is like `sendSignal`.
    */
   setPresence(value: PresenceOf<T> | undefined): void {
     if (value === undefined) this.#page?.clearPresence()
@@ -433,44 +458,30 @@ export class Session<T extends AnyType = AnyType> {
     ).value
   }
 
-  async #open(options: OpenOptions, nonce: Uint8Array, isNamed: boolean): Promise<string> {
+  async #open(options: TicketOptions, nonce: Uint8Array): Promise<void> {
     refuseEmpty(options, 'identity')
-    const {
-      ttlSeconds,
-      shared,
-      identity,
-      secret,
-      disposable = !this.#token && !shared && ttlSeconds === undefined,
-    } = options
+    const { id, ttlSeconds, shared, identity, secret } = options
+    const { disposable = !this.#token && !shared && ttlSeconds === undefined } = options
     if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 0))
       throw new TypeError("ttlSeconds is a whole number, or 'never'")
-    if (this.#token || this.#ticket || secret || identity) {
+    if (this.#token || secret || identity) {
       // only HTTP has these options
-      const body = encodeJSON({
-        ttl_s: ttlSeconds,
-        shared,
-        identity,
-        secret: secret ?? toBase64(randomBytes(32)),
-        disposable: disposable || undefined,
-      })
+      const body = encodeOpen({ ...options, disposable })
       const { ticket } = decodeReply((await this.#send({ verb: 'PUT', path: '', body }, options, randomKey())).body)
-      if (!ticket)
-        throw new BatonError(
-          'session_exists',
-          `the session ${this.id} exists: resume it with its ticket, or choose another id`,
-          { status: 200 },
-        )
-      if (this.#token || !this.#ticket) this.#useTicket(ticket)
-      await this.#page?.attach(this.#limit(options))
-      return ticket
+      if (ticket) return this.#useTicket(ticket)
+      const message = `the session ${this.id} exists: resume it with its ticket, or choose another id`
+      throw new BatonError('session_exists', message, { status: 200 })
     }
-    const access = this.#newAccess({ id: this.#id, secret: randomBytes(32) }),
-      page = this.#page ?? this.#newPage(access)
+    const access = this.#newAccess({ id: this.#id, secret: randomBytes(32) })
     const ttlUs = ttlSeconds === 'never' ? ttlNeverUs : Math.min((ttlSeconds ?? 0) * 1e6, ttlNeverUs / 2)
-    await page.open(access, this.#limit(options), { nonce, isNamed, fields: { ttlUs, shared, disposable } })
-    this.#page = page
+    this.#page = this.#newPage(access)
+    await this.#page.open(this.#limit(options), {
+      nonce,
+      isNamed: id !== undefined,
+      fields: { ttlUs, shared, disposable },
+    })
     this.#id = access.id
-    return (this.#ticket = writeTicket(access as Ticket))
+    this.#ticket = writeTicket(access as Ticket)
   }
 
   #openStream(name: string, argument: unknown, options: RequestOptions): StreamLink {
@@ -496,21 +507,18 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   #needPage(): Page {
-    if (!this.#page) throw new TypeError('only a handle with a ticket or credentials can attach')
+    if (!this.#page) throw new TypeError('only a handle with a ticket or credentials can join')
     return this.#page
   }
 
   #useTicket(ticket: string): void {
     this.#ticket = ticket
-    if (this.#token) return
-    const access = this.#newAccess(readTicket(ticket))
-    if (this.#page) this.#page.use(access)
-    else this.#page = this.#newPage(access)
+    if (!this.#token) this.#page = this.#newPage(this.#newAccess(readTicket(ticket)))
   }
 
   #newAccess(ticket: Pick<Access, 'id' | 'secret' | 'open'>): Access {
     const { connection, starts } = this.#shared
-    return { ...ticket, tab: this.#page?.access.tab ?? randomBytes(16), connection, starts, tokens: this.#tokens }
+    return { ...ticket, tab: randomBytes(16), connection, starts, tokens: this.#tokens }
   }
 
   // The callbacks run in microtasks, so that the client goes on if one throws.
@@ -539,7 +547,7 @@ export class Session<T extends AnyType = AnyType> {
     const key = writes ? (options.idempotencyKey ?? randomKey()) : undefined
     try {
       const { body, headers } = await this.#send(
-        writes && (options.open || this.#page?.access.open) ? { ...route, path: `${route.path}?open` } : route,
+        writes && (options.open || this.#opens) ? { ...route, path: `${route.path}?open` } : route,
         options,
         key,
       )
@@ -605,6 +613,12 @@ function keyOperation(
 ): Operation {
   const route = { verb, path: `/keys/${pathSegment(key)}${suffix}`, body }
   return { writes: true, method: `kv.${name}`, payload: packFields(key, ...fields), route }
+}
+
+function encodeOpen(options: TicketOptions): Uint8Array {
+  refuseEmpty(options, 'identity')
+  const { ttlSeconds, shared, identity, secret = toBase64(randomBytes(32)), disposable } = options
+  return encodeJSON({ ttl_s: ttlSeconds, shared, identity, secret, disposable: disposable || undefined })
 }
 
 const isTrue = (reply: Uint8Array) => toText(reply) === '1'

@@ -96,10 +96,6 @@ export class SignalSender {
     private readonly isHeld: () => boolean,
   ) {}
 
-  get hasPresence(): boolean {
-    return this.#presence !== undefined
-  }
-
   send(name: string, payload: Uint8Array): void {
     if (payload.length > 4096) throw new BatonError('value_too_large', 'a signal or a presence has at most 4096 bytes')
     if (!name) this.#presence = payload

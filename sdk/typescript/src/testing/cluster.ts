@@ -8,14 +8,12 @@ import { TestApp, TestSession } from './session.js'
 import { login, type TestTab } from './tab.js'
 
 export interface TestOptions<S> {
-  /** Fields that differ from their defaults. */
+  /** Fields that differ from their defaults. They replace what `onCreate` has stored. */
   state?: Partial<S>
   /** The identity with which the session is opened. Handlers see it, unless a request has its own. */
   identity?: string
   /** The version that has stored `state`, to test `migrate`. That runs before the first request. */
   stateVersion?: number
-  /** How long the session lives without members, alarms, tasks and calls. The default is that of the nodes: an hour. */
-  ttlSeconds?: number | 'never'
 }
 
 /** The type that an id selects. It is unchecked if the compiler does not know the id's beginning. */
@@ -60,10 +58,9 @@ export class TestCluster<All extends Types> extends TestApp {
     const driver = this.#driver
     const type = driver.typeOf(id)
     if (driver.records.sessions.has(id)) throw new BatonError('session_exists', `the session ${id} exists`)
-    const { identity, ttlSeconds = 0, stateVersion } = options
+    const { identity, stateVersion } = options
     const state = encode(options.state, 'state')
-    const ttlUs = ttlSeconds === 'never' ? -1 : Math.max(0, Math.round(ttlSeconds * 1e6))
-    driver.enqueue({ op: 'open', session: id, identity, ttl_us: ttlUs })
+    driver.enqueue({ op: 'open', session: id, identity })
     if (state !== undefined || stateVersion !== undefined)
       driver.enqueue({ op: 'plant', session: id, state_version: stateVersion ?? type.stateVersion }, 'state', state)
     const record = driver.records.session(id)

@@ -35,6 +35,8 @@ export interface ProviderEvents {
 export interface ProviderOptions {
   /** The default is a new one, which `destroy` destroys. */
   awareness?: Awareness
+  /** With true, the provider opens a session with a chosen id if there is none, also one that was deleted. It never does after an end. */
+  open?: boolean
   /** With false, the provider waits for `connect()`. */
   connect?: boolean
   /** The version of the editor's schema: a whole number, by default 0. The page may write unless the app's `minSchemaVersion` is higher. */
@@ -56,7 +58,7 @@ const emptyUpdate = new Uint8Array(2)
 /** Keeps a Y.Doc equal to the document of a session whose type comes from `defineYDoc`. `T` is `typeof` that type. */
 export class BatonProvider<T extends AnyType = AnyType> {
   readonly awareness: Awareness
-  readonly #newSession: () => Session<any>
+  readonly #newSession: (open: boolean) => Session<any>
   readonly #ownsAwareness: boolean
   readonly #outbox: Outbox
   readonly #sender: Sender
@@ -99,13 +101,14 @@ export class BatonProvider<T extends AnyType = AnyType> {
     client: Client,
     session: string | { ticket: string },
     readonly doc: Y.Doc,
-    { awareness, connect = true, schemaVersion = 0 }: ProviderOptions = {},
+    { awareness, open = false, connect = true, schemaVersion = 0 }: ProviderOptions = {},
   ) {
     if (!Number.isSafeInteger(schemaVersion) || schemaVersion < 0)
       throw new RangeError('schemaVersion is a whole number')
     this.#schemaVersion = schemaVersion
-    this.#newSession = () => (typeof session === 'string' ? client.session(session) : client.resume(session.ticket))
-    this.#session = this.#newSession()
+    this.#newSession = open =>
+      typeof session === 'string' ? client.session(session, { open }) : client.resume(session.ticket)
+    this.#session = this.#newSession(open)
     this.#places = Places.of(client)
     inheritChanges(doc)
     this.#ownsAwareness = !awareness
@@ -205,11 +208,11 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.on(name, first)
   }
 
-  /** Connects. After the end of the session or the access it uses a new handle, which may open the id again with this document. */
+  /** Connects. After the end of the session or the access it uses a new handle, which opens nothing. */
   connect(): void {
     if (this.#isDestroyed) throw new TypeError('the provider was destroyed: create another')
     if (this.#connection) return
-    if (this.#end) [this.#session, this.#position] = [this.#newSession(), undefined]
+    if (this.#end) [this.#session, this.#position] = [this.#newSession(false), undefined]
     this.#end = this.#denial = undefined
     if (this.#places.hasFree) this.#session.onPresence(() => {})() // throws unless the handle is a page's
     this.#session.onstate = () => this.#report()
@@ -226,7 +229,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#following?.abort()
     this.#connection = this.#presence = this.#route = undefined
     this.#isSynced = false
-    void this.#session.detach()
+    this.#session.setPresence(undefined)
     this.#peers.show([])
     this.#report()
   }
@@ -283,11 +286,13 @@ export class BatonProvider<T extends AnyType = AnyType> {
   async #follow(signal: AbortSignal): Promise<void> {
     const release = this.#places.take()
     if (!release) return this.#poll(signal, 0)
-    const leave = this.#session.join() // a viewer stays a candidate, and becomes a member when the user's permission rises
+    let leave
     try {
+      // A viewer stays a candidate, and becomes a member when the user's permission rises.
+      leave = await this.#session.join({ signal, wait: false })
       if (await this.#attach(signal)) return await this.#listen(signal)
     } finally {
-      leave()
+      void leave?.()
       release()
     }
     await this.#poll(signal, noPlaceMs)
@@ -297,7 +302,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
   async #attach(signal: AbortSignal): Promise<boolean> {
     let denial
     try {
-      await this.#session.attach({ signal })
+      const leave = await this.#session.join({ signal })
+      void leave() // the caller's join goes on
     } catch (error) {
       if (['connection_full', 'quota_exceeded'].includes(codeOf(error))) return false
       if (codeOf(error) === 'permission_denied') denial = error
@@ -343,7 +349,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
   async #poll(signal: AbortSignal, minMs: number): Promise<void> {
     const until = Date.now() + minMs
     this.#route = 'http'
-    void this.#session.detach()
+    this.#session.setPresence(undefined)
     this.#peers.show([])
     await this.#places.waitForTurn(signal)
     await this.#probePermission(signal)
@@ -360,7 +366,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     }
   }
 
-  /** Finds out by an empty write whether the user may write. Like an attach, that opens the session if it may. */
+  /** Finds out by an empty write whether the user may write. Like a join, that opens the session if it may. */
   async #probePermission(signal: AbortSignal): Promise<void> {
     try {
       await this.#send(emptyUpdate, signal)

@@ -12,11 +12,10 @@ const excuseMs = 2000
 
 /** What one user's page wants. It is all that the model knows. */
 class Wishes {
-  isAttached = false
   /** The functions that undo each join. */
   joins = []
   presence = undefined
-  /** The page has called since its last detach, so it may be a member or not. */
+  /** The page has called since it has last left, so it may be a member or not. */
   hasCalled = false
   /** Each has `others`, `wave` and `stop`. */
   listeners = []
@@ -24,16 +23,17 @@ class Wishes {
   loops = []
 
   get isMember() {
-    return this.isAttached || this.joins.length > 0 || this.presence !== undefined
+    return this.joins.length > 0
   }
 }
 
 /** The steps, with their weights. The choice depends only on the seed and the model, so a seed repeats its steps. */
 const weights = {
-  attach: 2,
-  detach: 2,
-  join: 2,
-  unjoin: 2,
+  join: 3,
+  hold: 2,
+  leave: 2,
+  leaveAll: 1,
+  refuse: 2,
   show: 4,
   hide: 2,
   visit: 1,
@@ -127,7 +127,7 @@ export class History {
   }
 
   async #startNeighbour() {
-    this.neighbour = this.#excuseLongAbsence(this.neighbours.session(this.id))
+    this.neighbour = this.#excuseLongAbsence(this.neighbours.session(this.id, { open: true }))
     this.neighbour.onPresence(others => {
       const hasGone = this.#seen.some(
         ({ tab, value }) => value > this.#lastHidden && !others.some(other => other.tab === tab),
@@ -136,7 +136,7 @@ export class History {
       this.#seen = others
     })
     this.neighbour.setPresence('bob')
-    await this.neighbour.attach()
+    await this.neighbour.join()
     this.#echo.stream = this.neighbour.stream('echo')
     void this.#readEchoes()
     await this.#echo.stream.opened
@@ -188,26 +188,49 @@ export class History {
     if (isCalm) assert.equal(this.#asked, 1, 'the page has asked for more than one token')
   }
 
-  async attach() {
-    await this.session.attach()
-    this.wishes.isAttached = true
+  async join() {
+    this.wishes.joins.push(await this.session.join())
   }
 
-  async detach() {
-    this.#noteHidden()
-    Object.assign(this.wishes, { isAttached: false, hasCalled: false })
-    await this.session.detach()
+  /** Joins as a React hook does. */
+  async hold() {
+    this.wishes.joins.push(await this.session.join({ wait: false }))
   }
 
-  join() {
-    this.wishes.joins.push(this.session.join())
+  leave() {
+    if (this.wishes.joins.length === 1) this.hide()
+    void this.#takeAny(this.wishes.joins)?.()
   }
 
-  unjoin() {
-    this.#takeAny(this.wishes.joins)?.()
+  async leaveAll() {
+    await this.join() // the last leave also ends what a call has held
+    this.hide()
+    await Promise.all(this.wishes.joins.splice(0).map(leave => leave()))
+    this.wishes.hasCalled = false
   }
 
-  show() {
+  /** The room has no seat for the user, by whichever way the page asks. Its listeners go on. */
+  async refuse() {
+    const { session } = this
+    await this.leaveAll()
+    await this.#check()
+    await this.backEnd.call('refuse', this.user)
+    const requests = [
+      () => session.join(),
+      () => session.call('say', 'refused'),
+      () => session.call('say', 'refused', { idempotencyKey: `key-${++this.#number}` }),
+      () => session.stream('echo').opened,
+    ]
+    const refusals = [this.#pick(requests), this.#pick(requests)].map(request =>
+      assert.rejects(request, { code: 'application_error', appCode: 'full' }, `${request} was not refused`),
+    )
+    await Promise.all([...refusals, this.#random() < 0.3 && this.move()])
+    await this.#check()
+    await this.backEnd.call('refuse', '')
+  }
+
+  async show() {
+    if (!this.wishes.isMember) await this.hold()
     this.session.setPresence((this.wishes.presence = ++this.#number))
   }
 
@@ -223,22 +246,20 @@ export class History {
 
   /** A component with a presence mounts and unmounts. */
   async visit() {
-    for (const leave of this.wishes.joins.splice(0)) leave()
-    await this.detach()
-    this.show()
+    await this.leaveAll()
+    await this.show()
     await this.#check()
-    this.hide()
+    await this.leaveAll()
     await this.#check()
   }
 
   /** An effect runs again. */
   async returnAtOnce() {
-    this.show()
+    await this.show()
     await this.#check()
-    const requests = [this.session.query('here'), this.session.detach(), this.session.attach()]
-    this.show()
+    const requests = [this.session.query('here'), ...this.wishes.joins.splice(0).map(leave => leave()), this.join()]
+    this.session.setPresence((this.wishes.presence = ++this.#number))
     await Promise.all(requests)
-    Object.assign(this.wishes, { isAttached: true, hasCalled: false })
     await this.#check()
   }
 
@@ -347,7 +368,7 @@ export class History {
   /** The user is put out, and invited again. */
   async ban() {
     const { session, wishes } = this
-    await this.attach()
+    await this.join()
     if (this.#random() < 0.3) await this.move() // an attachment that has followed a move must be expelled too
     await this.#check()
     if (wishes.presence !== undefined) this.#departures++
@@ -361,7 +382,7 @@ export class History {
     for (const listener of wishes.listeners)
       await this.#eventually('what a refused listener sees', () => listener.others, [])
     await this.backEnd.call('ban', '')
-    await this.attach()
+    await this.join()
     await this.#check()
   }
 
@@ -381,8 +402,8 @@ export class History {
 
   async #close() {
     const { session, wishes } = this
-    this.show()
-    await this.attach()
+    await this.show()
+    await this.join()
     this.#isExcused = true
     await this.backEnd.close()
     await this.#eventually('the end of the handle', () => session.state.is, 'ended')
@@ -393,7 +414,7 @@ export class History {
       true,
     )
     await cleanUp(session, wishes)
-    await assert.rejects(session.attach(), { code: 'session_closed' })
+    await assert.rejects(session.join(), { code: 'session_closed' })
     await assert.rejects(this.backEnd.query('here'), error => /^(session_closed|unknown_session)$/.test(error.code))
   }
 
@@ -445,9 +466,8 @@ export class History {
 async function cleanUp(session, { joins, listeners, loops }) {
   session.sendSignal('wave', 0)
   session.setPresence(undefined)
-  for (const leave of joins) leave()
   for (const { stop } of [...listeners, ...loops]) stop()
-  await session.detach()
+  await Promise.all(joins.map(leave => leave()))
 }
 
 /** Returns a generator of numbers from 0 to 1 (SplitMix32). */

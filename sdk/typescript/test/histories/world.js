@@ -4,7 +4,7 @@ import { generateKeyPairSync, sign } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { defineSession, relay, serve } from 'baton-sdk'
+import { AppError, defineSession, relay, serve } from 'baton-sdk'
 import { backEnd } from 'baton-sdk/backend'
 import { WebSocket } from 'ws'
 import { Cluster } from '../../../../test/web/cluster.mjs'
@@ -22,9 +22,13 @@ globalThis.WebSocket = class extends WebSocket {
 }
 
 const room = defineSession({
-  state: { banned: '', echoes: 0 },
+  ttlSeconds: 3600,
+  state: { banned: '', seatless: '', echoes: 0 },
   authorizeOpen: () => true,
   authorize: ({ user, state }) => user !== state.banned && 'call',
+  onJoin(tx, { identity }) {
+    if (identity === tx.state.seatless) throw new AppError('full', 'there is no seat')
+  },
   signals: { wave: relay() },
   calls: {
     say(tx, n) {
@@ -32,6 +36,9 @@ const room = defineSession({
     },
     whisper(tx, { user, n }) {
       tx.to(user).push('said', n)
+    },
+    refuse(tx, user) {
+      tx.state.seatless = user
     },
     ban(tx, user) {
       tx.state.banned = user
@@ -49,6 +56,20 @@ const room = defineSession({
     },
   },
   queries: { here: view => view.members.map(member => member.identity), echoes: view => view.state.echoes },
+})
+
+const duel = defineSession({
+  ttlSeconds: 3600,
+  state: { created: 0, seats: [] },
+  authorizeOpen: () => true,
+  authorize: () => 'call',
+  onCreate: tx => tx.state.created++,
+  onJoin(tx, { identity }) {
+    if (tx.state.seats.length === 2) throw new AppError('full', 'there is no seat')
+    tx.state.seats.push(identity)
+  },
+  calls: { shoot: tx => tx.identity },
+  queries: { state: view => view.state },
 })
 
 /** Nodes accept a token for so many seconds after its end. */
@@ -93,15 +114,15 @@ export class World {
     return this.#change(async () => {
       const former = this.#app
       this.#app = await serve(
-        { room },
+        { room, duel },
         { nodes: this.nodes, token: this.appToken, handleSignals: false, log: { info() {}, error() {} } },
       )
       await former?.close()
     })
   }
 
-  restart(node) {
-    return this.#change(() => this.cluster.restart(node, 'SIGTERM'))
+  restart(node, signal = 'SIGTERM') {
+    return this.#change(() => this.cluster.restart(node, signal))
   }
 
   /** The cluster refuses a move to the owner, or to a node that restarts. That is no fault. */

@@ -5,7 +5,8 @@ from graph import builder
 import baton
 from baton.langgraph import Agent
 
-agent = baton.SessionType("agent", state_version=1)
+ttl = {"ttl": 3600} if hasattr(baton.SessionType, "on_create") else {}  # the types of 0.3 have none
+agent = baton.SessionType("agent", state_version=1, **ttl)
 assistant = Agent(agent, builder.compile())
 
 

@@ -31,8 +31,10 @@ def check_thread(session: baton.Session, rounds: int) -> None:
 BackEnd = getattr(baton, "BackEnd", baton.Client)  # the SDK of 0.3 has one class for both
 with BackEnd(timeout=60) as client:
     session = client.session("agent:ada")
-    if earlier == 0:
+    if earlier == 0 and hasattr(session, "open"):  # 0.3
         session.open(ttl=3600)
+    elif earlier == 0:
+        client.create(id=session.id)
     _, last_push = session.snapshot("thread")
     pushes = session.pushes(after=last_push)
     if earlier == 0:

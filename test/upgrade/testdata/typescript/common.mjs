@@ -5,7 +5,9 @@ import { defineSession } from 'baton-sdk'
 import { defineYDoc } from 'baton-sdk/yjs'
 import { z } from 'zod'
 
-const logins = { authorizeOpen: () => ({ ttlSeconds: 'never' }), authorize: () => 'call' }
+const ttl = { ttlSeconds: 'never' }
+const typeHasTTL = 'ttlSeconds' in defineSession(ttl) // in 0.3, authorizeOpen returns it
+const logins = { ...ttl, authorizeOpen: () => typeHasTTL || ttl, authorize: () => 'call' }
 
 export const counter = defineSession({
   ...logins,

@@ -11,11 +11,11 @@ import * as Y from 'yjs'
 const earlier = Number(process.argv[2])
 const options = { nodes: process.env.BATON_NODES.split(','), credentials: process.env.LOGIN, timeoutMs: 60_000 }
 const client = connect(options)
-const counter = client.session('counter:1')
+const counter = client.session('counter:1', { open: true })
 const chat = new BatonChat(client, 'chat:ada:1')
 const [edited, viewed] = [new Y.Doc(), new Y.Doc()]
-const provider = new BatonProvider(client, 'doc:1', edited)
-new BatonProvider(connect(options), 'doc:1', viewed)
+const provider = new BatonProvider(client, 'doc:1', edited, { open: true })
+new BatonProvider(connect(options), 'doc:1', viewed, { open: true })
 
 let isEnding = false
 process.stdin.on('end', () => { isEnding = true }).resume()

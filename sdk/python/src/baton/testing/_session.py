@@ -4,7 +4,7 @@ import base64
 import builtins
 import json
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, Literal, TypeVar, overload
+from typing import Any, Generic, TypeVar, overload
 
 from .._codec import dump_input
 from .._collections import Collection
@@ -21,8 +21,6 @@ S = TypeVar("S")
 I = TypeVar("I")
 K = TypeVar("K")
 R = TypeVar("R")
-
-TTL = float | Literal["never"] | None
 
 
 class _App:
@@ -92,16 +90,14 @@ class TestSession(_App, _Requests, Generic[S]):
         id: str | None = None,
         identity: str = "",
         state: S | None = None,
-        ttl: TTL = None,
     ) -> None:
         """Opens a session that is alone: its messages are listed, and not delivered. TestCluster delivers them.
 
         id: begins with the name of the type and a colon.
         identity: the user who has opened the session.
-        ttl: the seconds for which it lives without members, alarms, tasks and calls. The default is that of the nodes: an hour.
         """
         driver = Driver([type], drops_messages=True)
-        self._bind(driver, type, _open(driver, type, id or f"{type.name}:test", identity, state, ttl))
+        self._bind(driver, type, _open(driver, type, id or f"{type.name}:test", identity, state))
 
     def _bind(self, driver: Driver, type: SessionType[S], record: SessionRecord) -> None:
         self._driver = driver
@@ -196,11 +192,9 @@ class TestCluster(_App):
         """The ids of the sessions that exist, sorted."""
         return sorted(self._driver.records.sessions)
 
-    def open(
-        self, type: SessionType[S], id: str, *, identity: str = "", state: S | None = None, ttl: TTL = None
-    ) -> TestSession[S]:
+    def open(self, type: SessionType[S], id: str, *, identity: str = "", state: S | None = None) -> TestSession[S]:
         """Opens a session, as a back end does. The arguments are those of TestSession. Raises SessionExistsError if the id is taken."""
-        _open(self._driver, type, id, identity, state, ttl)
+        _open(self._driver, type, id, identity, state)
         return self.session(type, id)
 
     def session(self, type: SessionType[S], id: str) -> TestSession[S]:
@@ -317,14 +311,13 @@ def _check_id(driver: Driver, type: SessionType[Any], id: str) -> None:
         raise ValueError(f"the id must begin with {type.name}:")
 
 
-def _open(driver: Driver, type: SessionType[S], id: str, identity: str, state: S | None, ttl: TTL) -> SessionRecord:
+def _open(driver: Driver, type: SessionType[S], id: str, identity: str, state: S | None) -> SessionRecord:
     _check_id(driver, type, id)
     if id in driver.records.sessions:
         raise SessionExistsError("session_exists", f"the session {id} exists")
     definition = type._definition
     fields = {} if state is None else definition.shape.encode(state)
-    ttl_us = -1 if ttl == "never" else max(0, round((ttl or 0) * 1e6))
-    driver.enqueue("open", session=id, identity=identity, ttl_us=ttl_us)
+    driver.enqueue("open", session=id, identity=identity)
     record = driver.records.session(id)
     if fields:
         driver.plant(record, {key: json.loads(text) for key, text in fields.items()}, definition.state_version)

@@ -11,7 +11,7 @@ export class Link {
     private readonly client: Pick<Client, 'session'>,
     private readonly id: string,
   ) {
-    this.session = client.session(id, { open: false })
+    this.session = client.session(id)
   }
 
   /** Resolves to the result of a first request, or to undefined if the session does not exist. With `open`, that request opens it. */

@@ -1,0 +1,102 @@
+package worker
+
+import (
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// Each use of a session restarts its TTL. A Write does that by itself. Queries and listeners leave no trace in the log, so
+// the node that serves them proposes a RenewSession when less than a whole TTL is left. That command grants an eighth of the
+// TTL more, so a session needs at most eight in one TTL. No query waits for it.
+
+const (
+	// renewalSlackDivisor and renewalSlackMax give the time for which a TTL counts as just restarted. So a query that
+	// follows a call costs no commit.
+	renewalSlackDivisor = 64
+	renewalSlackMax     = time.Minute
+	// renewalPause is how long after a renewal the worker proposes no other for the session. The local replica needs a
+	// moment to show the first.
+	renewalPause = 100 * time.Millisecond
+)
+
+// renewals restarts the TTL of the sessions that are read at this node. It does not depend on who owns them.
+type renewals struct {
+	w       *Worker
+	pending sync.Map // its keys are the ids of the sessions whose renewal is under way
+}
+
+// noteUse restarts the TTL of a session that is being read, if that is necessary. It does not block. It returns the time
+// after which a reader that stays must call it again.
+func (r *renewals) noteUse(sum store.Summary) time.Duration {
+	if sum.TTLUS == 0 || sum.TTLUS == wire.TTLNeverUS { // the session is not in this cell, or only a migration can make it expire
+		return renewalSlackMax
+	}
+	slack := min(time.Duration(sum.TTLUS)*time.Microsecond/renewalSlackDivisor, renewalSlackMax)
+	pause := max(slack, renewalPause)
+	if sum.ExpiresUS == 0 {
+		return pause
+	}
+	spare := time.Duration(int64(sum.ExpiresUS-sum.TTLUS-r.w.cfg.LogTime()))*time.Microsecond + slack
+	if spare > 0 {
+		return spare
+	}
+	if r.w.featureLevel() >= wire.LifecycleLevel {
+		r.propose(sum)
+	}
+	return pause
+}
+
+// noteUseOf is noteUse for the session that the local replica has under an id.
+func (r *renewals) noteUseOf(id string) time.Duration {
+	var sum store.Summary
+	r.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
+	return r.noteUse(sum)
+}
+
+// propose proposes a RenewSession, unless another is under way. If it fails, the next use proposes another.
+func (r *renewals) propose(sum store.Summary) {
+	if _, isPending := r.pending.LoadOrStore(sum.ID, nil); isPending {
+		return
+	}
+	renew := &wire.RenewSession{Session: sum.ID, FirstEpoch: sum.FirstEpoch, TtlUs: r.w.app.TypeOf(sum.ID).TTLUS()}
+	r.w.propose([]*wire.Command{{Kind: &wire.Command_RenewSession{RenewSession: renew}}}, func([]*wire.Result, error) {
+		r.w.cfg.Clock.AfterFunc(renewalPause, func() { r.pending.Delete(sum.ID) })
+	})
+}
+
+// renewForListeners keeps a session that has listeners from expiring. The worker's sweep calls it at least once a
+// second. s.mu is held.
+func (s *session) renewForListeners() {
+	if nowUS := s.w.cfg.LogTime(); nowUS >= s.act.renewAtUS {
+		s.act.renewAtUS = nowUS + microseconds(s.w.renewals.noteUseOf(s.id))
+	}
+}
+
+// KeepAlive keeps a session of this cell from expiring until the returned function is called. It is for a listener that
+// reads the local replica, and of which the session's owner does not know.
+func (w *Worker) KeepAlive(session string) (stop func()) {
+	var mu sync.Mutex
+	var timer env.Timer
+	var renew func()
+	isStopped := false
+	renew = func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if !isStopped && w.ctx.Err() == nil {
+			timer = w.cfg.Clock.AfterFunc(w.renewals.noteUseOf(session), renew)
+		}
+	}
+	renew()
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		isStopped = true
+		if timer != nil {
+			timer.Stop()
+		}
+	}
+}

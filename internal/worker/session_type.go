@@ -1,0 +1,75 @@
+package worker
+
+import (
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// A session's type decides how long the session lives, whoever opens it. The node that proposes the Open puts the type's
+// TTL into that command. If it does not know the type, or if the type has a hook for new sessions, it marks the session as
+// new. The owner then creates the session before any other handler runs, with the steps of an upgrade (upgrade.go).
+//
+// Only the creation of a session that has no data, and an upgrade that asks for it, shorten a TTL. Each other Write raises
+// the TTL to the type's, so that a deploy deletes nothing.
+
+func (w *Worker) featureLevel() (level uint32) {
+	w.cfg.View(func(st *store.Reader) { level = st.FeatureLevel() })
+	return level
+}
+
+// applyType implements locate.Config.ApplyType.
+func (w *Worker) applyType(o *wire.OpenSession) error {
+	opening, err := w.app.PlanOpening(o.GetSession())
+	if opening.TTLUS != 0 {
+		o.TtlUs = opening.TTLUS
+		o.Disposable = false
+	}
+	o.IsNew = opening.IsNew
+	return err
+}
+
+// hasJoinHook reports whether the node or a connected app has a join hook for a session.
+func (w *Worker) hasJoinHook(session string) bool {
+	return w.app.Hooks().Join || w.app.AppHooks(session).Join
+}
+
+// typeRules caches what each batch needs to know of its session's type.
+type typeRules struct {
+	isValid     bool
+	appsVersion uint64 // the value of Hooks.AppsVersion for which the rules hold
+	ttlUS       uint64
+	hasJoinHook bool
+}
+
+// rules returns the rules of the type of an active session. s.mu is held.
+func (s *session) rules() typeRules {
+	cached := &s.act.rules
+	if version := s.w.app.Hooks().AppsVersion; !cached.isValid || cached.appsVersion != version {
+		*cached = typeRules{isValid: true, appsVersion: version, ttlUS: s.w.app.TypeOf(s.id).TTLUS(), hasJoinHook: s.w.hasJoinHook(s.id)}
+	}
+	return *cached
+}
+
+// longerTTL returns the TTL of the session's type in microseconds if the next Write must raise the session's TTL to it,
+// and otherwise 0. s.mu is held.
+func (s *session) longerTTL() uint64 {
+	if ttlUS := s.rules().ttlUS; ttlUS > s.act.ttlUS && s.w.featureLevel() >= wire.LifecycleLevel {
+		return ttlUS
+	}
+	return 0
+}
+
+// canCreate reports whether a session that is new can be created here, because this node knows its type.
+func (w *Worker) canCreate(session string) bool { return w.app.TypeOf(session).IsKnown }
+
+// awaitsAppToCreate reports whether the session is new, and its app is expected to return. s.mu is held.
+func (s *session) awaitsAppToCreate() bool { return s.act.isNew && s.w.app.AppHooks(s.id).Away }
+
+// wakeForCreation activates a new session of this worker, so that it is created even if nobody uses it.
+func (u *wakeups) wakeForCreation(id string) {
+	var sum store.Summary
+	u.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
+	if sum.IsNew && u.w.isOwner(sum.Owner) && (u.w.canCreate(id) || u.w.app.AppHooks(id).Away) {
+		u.wakeSession(id, func(*session) bool { return true })
+	}
+}
