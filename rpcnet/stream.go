@@ -121,6 +121,10 @@ type Meter interface {
 	ChargeResponse(bytes int)
 	// ChargeWrites accounts for bytes that a handler has written beyond the payload of its call. It must not block.
 	ChargeWrites(bytes int)
+	// AwaitRun blocks until a query that the client follows may run again. It fails only if ctx ends.
+	AwaitRun(ctx context.Context) error
+	// ChargeRun accounts for the bytes of the input and the reply of such a run. It must not block.
+	ChargeRun(bytes int)
 }
 
 // SetMeter makes m see the further frames of the stream. It must be called before Recv, Send or Relay.
@@ -130,6 +134,21 @@ func (st *Stream) SetMeter(m Meter) { st.meter = m }
 func (st *Stream) ChargeWrites(bytes int) {
 	if st.meter != nil {
 		st.meter.ChargeWrites(bytes)
+	}
+}
+
+// AwaitRun calls the method of the stream's meter, if it has one.
+func (st *Stream) AwaitRun(ctx context.Context) error {
+	if st.meter == nil {
+		return nil
+	}
+	return st.meter.AwaitRun(ctx)
+}
+
+// ChargeRun calls the method of the stream's meter, if it has one.
+func (st *Stream) ChargeRun(bytes int) {
+	if st.meter != nil {
+		st.meter.ChargeRun(bytes)
 	}
 }
 

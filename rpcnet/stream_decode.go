@@ -63,10 +63,13 @@ func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
 	case *wire.ClientFrame_Cancel:
 		return f, orNil(checkSeq(k.Cancel.GetSeq(), k.Cancel.GetPrev(), k.Cancel.GetAck()))
 	case *wire.ClientFrame_PushAck, *wire.ClientFrame_Close, *wire.ClientFrame_Detach, *wire.ClientFrame_Confirm,
-		*wire.ClientFrame_Signal, *wire.ClientFrame_SignalsWanted:
+		*wire.ClientFrame_Signal, *wire.ClientFrame_SignalsWanted, *wire.ClientFrame_FollowAck:
 		return f, nil
 	case *wire.ClientFrame_StreamInput:
 		return f, orNil(checkStreamInput(k.StreamInput))
+	case *wire.ClientFrame_Follow:
+		k.Follow.ProtoReflect().SetUnknown(nil) // the owner keeps the message
+		return f, orNil(checkFollow(k.Follow))
 	}
 	return nil, badRequest("unknown frame kind; the client may be newer")
 }
@@ -83,6 +86,16 @@ func checkStreamInput(in *wire.StreamInput) *wire.Error {
 		return badRequest("a stream closes with a WebSocket's close code, and at most %d bytes of text", wire.StreamEndTextBytesMax)
 	}
 	return nil
+}
+
+func checkFollow(f *wire.Follow) *wire.Error {
+	switch {
+	case f.GetId() == 0:
+		return badRequest("the id of a followed query must not be 0")
+	case len(f.GetHash()) != 0 && len(f.GetHash()) != wire.ReplyHashBytes:
+		return badRequest("hash must be that of an earlier FollowedReply")
+	}
+	return CheckMethod(f.GetMethod())
 }
 
 // checkFirstFrame checks a frame that begins a stream.

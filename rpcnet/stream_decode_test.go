@@ -66,6 +66,8 @@ func clientFrames() []*wire.ClientFrame {
 		},
 		{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: 4}}},
 		{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{}}},
+		{Kind: &wire.ClientFrame_Follow{Follow: &wire.Follow{Id: 1, Method: "look", Hash: make([]byte, wire.ReplyHashBytes)}}},
+		{Kind: &wire.ClientFrame_FollowAck{FollowAck: &wire.FollowAck{Id: 1, Leave: true}}},
 	}
 }
 
@@ -100,6 +102,7 @@ func serverFrames() []*wire.ServerFrame {
 		},
 		standingFrame(),
 		successorFrame("b", time.Second),
+		{Kind: &wire.ServerFrame_FollowedReply{FollowedReply: &wire.FollowedReply{Id: 1, Payload: []byte("1")}}},
 	}
 }
 
@@ -139,7 +142,11 @@ func TestClientFramesAreChecked(t *testing.T) {
 		return f
 	}
 	input := slices.IndexFunc(clientFrames(), func(f *wire.ClientFrame) bool { return f.GetStreamInput() != nil })
+	follow := slices.IndexFunc(clientFrames(), func(f *wire.ClientFrame) bool { return f.GetFollow() != nil })
 	for name, f := range map[string]*wire.ClientFrame{
+		"follow: id 0":               edit(follow, func(f *wire.ClientFrame) { f.GetFollow().Id = 0 }),
+		"follow: no method":          edit(follow, func(f *wire.ClientFrame) { f.GetFollow().Method = "" }),
+		"follow: odd hash":           edit(follow, func(f *wire.ClientFrame) { f.GetFollow().Hash = []byte("x") }),
 		"stream: short id":           edit(input, func(f *wire.ClientFrame) { f.GetStreamInput().Stream = "1" }),
 		"stream: empty message":      edit(input, func(f *wire.ClientFrame) { f.GetStreamInput().Message = nil }),
 		"stream: reserved status":    edit(input, func(f *wire.ClientFrame) { f.GetStreamInput().Status = 1006 }),

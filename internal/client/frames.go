@@ -140,6 +140,8 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 		m.handleSignals(r, k.Signals)
 	case *wire.ServerFrame_StreamOutput:
 		m.handleStreamOutput(now, r, k.StreamOutput)
+	case *wire.ServerFrame_FollowedReply:
+		m.handleFollowedReply(r, k.FollowedReply)
 	case *wire.ServerFrame_Pivot:
 		m.handlePivot(now, r, k.Pivot)
 	case *wire.ServerFrame_Warm:
@@ -240,6 +242,8 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 	m.pushes.repeatAck(now)
 	m.resumeSignals(now)
 	m.resumeStreams(now)
+	m.ownerServesFollow = a.GetServesFollow()
+	m.resumeFollowed()
 	m.sendLeave()
 }
 

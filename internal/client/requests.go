@@ -123,20 +123,9 @@ func (m *sessionMachine) submit(now time.Duration, p *call) {
 			wire.Errorf(wire.Code_TOO_MANY, "%d calls of this session wait already; wait for some of them", callsWaitingMax),
 		)
 		return
-	case rpcnet.CheckMethod(p.method) != nil:
-		m.out.release(p, Reply{}, rpcnet.CheckMethod(p.method))
-		return
-	case len(p.payload)+len(p.method)+requestOverheadBytes > m.frameLimit:
-		m.out.release(
-			p,
-			Reply{},
-			wire.Errorf(
-				wire.Code_FRAME_TOO_LARGE,
-				"a payload of %d bytes does not fit a frame of at most %d; send less at a time",
-				len(p.payload),
-				m.frameLimit,
-			),
-		)
+	}
+	if why := m.checkRequest(p.method, p.payload); why != nil {
+		m.out.release(p, Reply{}, why)
 		return
 	}
 	p.submitted = now
@@ -388,4 +377,20 @@ type requestFrame struct {
 	req   wire.Request
 	kind  wire.ClientFrame_Request
 	frame wire.ClientFrame
+}
+
+// checkRequest returns why a call or query cannot be sent, or nil.
+func (m *sessionMachine) checkRequest(method string, payload []byte) *wire.Error {
+	if why := rpcnet.CheckMethod(method); why != nil {
+		return why
+	}
+	if len(payload)+len(method)+requestOverheadBytes > m.frameLimit {
+		return wire.Errorf(
+			wire.Code_FRAME_TOO_LARGE,
+			"a payload of %d bytes does not fit a frame of at most %d; send less at a time",
+			len(payload),
+			m.frameLimit,
+		)
+	}
+	return nil
 }

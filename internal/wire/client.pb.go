@@ -94,6 +94,8 @@ type ClientFrame struct {
 	//	*ClientFrame_SignalsWanted
 	//	*ClientFrame_Stream
 	//	*ClientFrame_StreamInput
+	//	*ClientFrame_Follow
+	//	*ClientFrame_FollowAck
 	Kind          isClientFrame_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -248,6 +250,24 @@ func (x *ClientFrame) GetStreamInput() *StreamInput {
 	return nil
 }
 
+func (x *ClientFrame) GetFollow() *Follow {
+	if x != nil {
+		if x, ok := x.Kind.(*ClientFrame_Follow); ok {
+			return x.Follow
+		}
+	}
+	return nil
+}
+
+func (x *ClientFrame) GetFollowAck() *FollowAck {
+	if x != nil {
+		if x, ok := x.Kind.(*ClientFrame_FollowAck); ok {
+			return x.FollowAck
+		}
+	}
+	return nil
+}
+
 type isClientFrame_Kind interface {
 	isClientFrame_Kind()
 }
@@ -304,6 +324,14 @@ type ClientFrame_StreamInput struct {
 	StreamInput *StreamInput `protobuf:"bytes,24,opt,name=stream_input,json=streamInput,proto3,oneof"`
 }
 
+type ClientFrame_Follow struct {
+	Follow *Follow `protobuf:"bytes,25,opt,name=follow,proto3,oneof"`
+}
+
+type ClientFrame_FollowAck struct {
+	FollowAck *FollowAck `protobuf:"bytes,26,opt,name=follow_ack,json=followAck,proto3,oneof"`
+}
+
 func (*ClientFrame_Hello) isClientFrame_Kind() {}
 
 func (*ClientFrame_Open) isClientFrame_Kind() {}
@@ -330,6 +358,10 @@ func (*ClientFrame_Stream) isClientFrame_Kind() {}
 
 func (*ClientFrame_StreamInput) isClientFrame_Kind() {}
 
+func (*ClientFrame_Follow) isClientFrame_Kind() {}
+
+func (*ClientFrame_FollowAck) isClientFrame_Kind() {}
+
 type ServerFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Kind:
@@ -350,6 +382,7 @@ type ServerFrame struct {
 	//	*ServerFrame_Successor
 	//	*ServerFrame_Signals
 	//	*ServerFrame_StreamOutput
+	//	*ServerFrame_FollowedReply
 	Kind          isServerFrame_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -531,6 +564,15 @@ func (x *ServerFrame) GetStreamOutput() *StreamOutput {
 	return nil
 }
 
+func (x *ServerFrame) GetFollowedReply() *FollowedReply {
+	if x != nil {
+		if x, ok := x.Kind.(*ServerFrame_FollowedReply); ok {
+			return x.FollowedReply
+		}
+	}
+	return nil
+}
+
 type isServerFrame_Kind interface {
 	isServerFrame_Kind()
 }
@@ -599,6 +641,10 @@ type ServerFrame_StreamOutput struct {
 	StreamOutput *StreamOutput `protobuf:"bytes,24,opt,name=stream_output,json=streamOutput,proto3,oneof"`
 }
 
+type ServerFrame_FollowedReply struct {
+	FollowedReply *FollowedReply `protobuf:"bytes,25,opt,name=followed_reply,json=followedReply,proto3,oneof"`
+}
+
 func (*ServerFrame_Hello) isServerFrame_Kind() {}
 
 func (*ServerFrame_Attached) isServerFrame_Kind() {}
@@ -630,6 +676,8 @@ func (*ServerFrame_Successor) isServerFrame_Kind() {}
 func (*ServerFrame_Signals) isServerFrame_Kind() {}
 
 func (*ServerFrame_StreamOutput) isServerFrame_Kind() {}
+
+func (*ServerFrame_FollowedReply) isServerFrame_Kind() {}
 
 type Hello struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1825,9 +1873,10 @@ type Attached struct {
 	Recovery   uint32     `protobuf:"varint,24,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // changes when the session goes back to an older state; never 0
 	// last_push is the position before push_next, as the HTTP API writes it: the seq, a hyphen and the session's life.
 	LastPush      string `protobuf:"bytes,30,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"`
-	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"`                                       // the client's TabID
-	StandBySoon   bool   `protobuf:"varint,42,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"` // see Successor
-	IdentityTag   string `protobuf:"bytes,43,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"`    // stands for the client's identity, also for the anonymous one; see IdentityTag
+	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"`                                        // the client's TabID
+	StandBySoon   bool   `protobuf:"varint,42,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"`  // see Successor
+	IdentityTag   string `protobuf:"bytes,43,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"`     // stands for the client's identity, also for the anonymous one; see IdentityTag
+	ServesFollow  bool   `protobuf:"varint,44,opt,name=serves_follow,json=servesFollow,proto3" json:"serves_follow,omitempty"` // the owner accepts Follow, at which an owner of release 0.3 would end the stream
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2002,6 +2051,13 @@ func (x *Attached) GetIdentityTag() string {
 		return x.IdentityTag
 	}
 	return ""
+}
+
+func (x *Attached) GetServesFollow() bool {
+	if x != nil {
+		return x.ServesFollow
+	}
+	return false
 }
 
 type Redirect struct {
@@ -2786,6 +2842,199 @@ func (x *StreamOutput) GetAckWanted() bool {
 	return false
 }
 
+// Follow makes the owner send the reply of a query, and then each reply that differs. That lasts as long as the stream,
+// so the client sends Follow once on each stream that gets Attached.
+type Follow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // from 1; the client instance uses it for no other followed query
+	Method        string                 `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	Hash          []byte                 `protobuf:"bytes,4,opt,name=hash,proto3" json:"hash,omitempty"` // of the last FollowedReply that the client has got, on any stream
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Follow) Reset() {
+	*x = Follow{}
+	mi := &file_wire_client_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Follow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Follow) ProtoMessage() {}
+
+func (x *Follow) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *Follow) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Follow) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *Follow) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *Follow) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+// FollowedReply is the new outcome of a followed query. No other follows until the client has sent FollowAck.
+type FollowedReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Code          Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"`
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Payload       []byte                 `protobuf:"bytes,4,opt,name=payload,proto3" json:"payload,omitempty"`
+	Hash          []byte                 `protobuf:"bytes,5,opt,name=hash,proto3" json:"hash,omitempty"`  // of code, message and payload; it is opaque
+	Last          bool                   `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"` // the query is followed no longer, and needs no FollowAck; code is set
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FollowedReply) Reset() {
+	*x = FollowedReply{}
+	mi := &file_wire_client_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FollowedReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FollowedReply) ProtoMessage() {}
+
+func (x *FollowedReply) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *FollowedReply) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *FollowedReply) GetCode() Code {
+	if x != nil {
+		return x.Code
+	}
+	return Code_OK
+}
+
+func (x *FollowedReply) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *FollowedReply) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *FollowedReply) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *FollowedReply) GetLast() bool {
+	if x != nil {
+		return x.Last
+	}
+	return false
+}
+
+// FollowAck acknowledges the last FollowedReply of a query.
+type FollowAck struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Leave         bool                   `protobuf:"varint,2,opt,name=leave,proto3" json:"leave,omitempty"` // the client follows the query no longer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FollowAck) Reset() {
+	*x = FollowAck{}
+	mi := &file_wire_client_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FollowAck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FollowAck) ProtoMessage() {}
+
+func (x *FollowAck) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_client_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *FollowAck) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *FollowAck) GetLeave() bool {
+	if x != nil {
+		return x.Leave
+	}
+	return false
+}
+
 // Standing is the response to a standby AttachReq, and names the current owner. When
 // that owner is lost, the node sends Attached if it has become the owner, or Redirect
 // if another node has.
@@ -2799,7 +3048,7 @@ type Standing struct {
 
 func (x *Standing) Reset() {
 	*x = Standing{}
-	mi := &file_wire_client_proto_msgTypes[29]
+	mi := &file_wire_client_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2811,7 +3060,7 @@ func (x *Standing) String() string {
 func (*Standing) ProtoMessage() {}
 
 func (x *Standing) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[29]
+	mi := &file_wire_client_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2849,7 +3098,7 @@ type Successor struct {
 
 func (x *Successor) Reset() {
 	*x = Successor{}
-	mi := &file_wire_client_proto_msgTypes[30]
+	mi := &file_wire_client_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +3110,7 @@ func (x *Successor) String() string {
 func (*Successor) ProtoMessage() {}
 
 func (x *Successor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[30]
+	mi := &file_wire_client_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2910,7 +3159,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_wire_client_proto_msgTypes[31]
+	mi := &file_wire_client_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2922,7 +3171,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[31]
+	mi := &file_wire_client_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2985,7 +3234,7 @@ type SignalsWanted struct {
 
 func (x *SignalsWanted) Reset() {
 	*x = SignalsWanted{}
-	mi := &file_wire_client_proto_msgTypes[32]
+	mi := &file_wire_client_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2997,7 +3246,7 @@ func (x *SignalsWanted) String() string {
 func (*SignalsWanted) ProtoMessage() {}
 
 func (x *SignalsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[32]
+	mi := &file_wire_client_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3028,7 +3277,7 @@ type Signals struct {
 
 func (x *Signals) Reset() {
 	*x = Signals{}
-	mi := &file_wire_client_proto_msgTypes[33]
+	mi := &file_wire_client_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3040,7 +3289,7 @@ func (x *Signals) String() string {
 func (*Signals) ProtoMessage() {}
 
 func (x *Signals) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[33]
+	mi := &file_wire_client_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3083,7 +3332,7 @@ var File_wire_client_proto protoreflect.FileDescriptor
 
 const file_wire_client_proto_rawDesc = "" +
 	"\n" +
-	"\x11wire/client.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"\xce\x05\n" +
+	"\x11wire/client.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"\xba\x06\n" +
 	"\vClientFrame\x12,\n" +
 	"\x05hello\x18\x01 \x01(\v2\x14.baton.wire.v1.HelloH\x00R\x05hello\x12,\n" +
 	"\x04open\x18\x02 \x01(\v2\x16.baton.wire.v1.OpenReqH\x00R\x04open\x122\n" +
@@ -3097,8 +3346,11 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x06signal\x18\x0e \x01(\v2\x15.baton.wire.v1.SignalH\x00R\x06signal\x12E\n" +
 	"\x0esignals_wanted\x18\x0f \x01(\v2\x1c.baton.wire.v1.SignalsWantedH\x00R\rsignalsWanted\x122\n" +
 	"\x06stream\x18\x14 \x01(\v2\x18.baton.wire.v1.StreamReqH\x00R\x06stream\x12?\n" +
-	"\fstream_input\x18\x18 \x01(\v2\x1a.baton.wire.v1.StreamInputH\x00R\vstreamInputB\x06\n" +
-	"\x04kindJ\x04\b\x15\x10\x18\"\xe1\x06\n" +
+	"\fstream_input\x18\x18 \x01(\v2\x1a.baton.wire.v1.StreamInputH\x00R\vstreamInput\x12/\n" +
+	"\x06follow\x18\x19 \x01(\v2\x15.baton.wire.v1.FollowH\x00R\x06follow\x129\n" +
+	"\n" +
+	"follow_ack\x18\x1a \x01(\v2\x18.baton.wire.v1.FollowAckH\x00R\tfollowAckB\x06\n" +
+	"\x04kindJ\x04\b\x15\x10\x18\"\xa8\a\n" +
 	"\vServerFrame\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.baton.wire.v1.HelloOKH\x00R\x05hello\x125\n" +
 	"\battached\x18\x02 \x01(\v2\x17.baton.wire.v1.AttachedH\x00R\battached\x125\n" +
@@ -3117,7 +3369,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bstanding\x18! \x01(\v2\x17.baton.wire.v1.StandingH\x00R\bstanding\x128\n" +
 	"\tsuccessor\x18\" \x01(\v2\x18.baton.wire.v1.SuccessorH\x00R\tsuccessor\x122\n" +
 	"\asignals\x18\x0f \x01(\v2\x16.baton.wire.v1.SignalsH\x00R\asignals\x12B\n" +
-	"\rstream_output\x18\x18 \x01(\v2\x1b.baton.wire.v1.StreamOutputH\x00R\fstreamOutputB\x06\n" +
+	"\rstream_output\x18\x18 \x01(\v2\x1b.baton.wire.v1.StreamOutputH\x00R\fstreamOutput\x12E\n" +
+	"\x0efollowed_reply\x18\x19 \x01(\v2\x1c.baton.wire.v1.FollowedReplyH\x00R\rfollowedReplyB\x06\n" +
 	"\x04kindJ\x04\b\x14\x10\x18\"@\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
@@ -3234,7 +3487,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x8d\x05\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xb2\x05\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3262,7 +3515,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\tlast_push\x18\x1e \x01(\tR\blastPush\x12\x10\n" +
 	"\x03tab\x18) \x01(\tR\x03tab\x12\"\n" +
 	"\rstand_by_soon\x18* \x01(\bR\vstandBySoon\x12!\n" +
-	"\fidentity_tag\x18+ \x01(\tR\videntityTagJ\x04\b\x14\x10\x15\"O\n" +
+	"\fidentity_tag\x18+ \x01(\tR\videntityTag\x12#\n" +
+	"\rserves_follow\x18, \x01(\bR\fservesFollowJ\x04\b\x14\x10\x15\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xc2\x02\n" +
@@ -3325,7 +3579,22 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x03end\x18\x05 \x01(\v2\x18.baton.wire.v1.StreamEndR\x03end\x12\x1a\n" +
 	"\breleased\x18\x06 \x01(\bR\breleased\x12\x1d\n" +
 	"\n" +
-	"ack_wanted\x18\a \x01(\bR\tackWanted\"O\n" +
+	"ack_wanted\x18\a \x01(\bR\tackWanted\"^\n" +
+	"\x06Follow\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
+	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\x12\x12\n" +
+	"\x04hash\x18\x04 \x01(\fR\x04hash\"\xa4\x01\n" +
+	"\rFollowedReply\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
+	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
+	"\apayload\x18\x04 \x01(\fR\apayload\x12\x12\n" +
+	"\x04hash\x18\x05 \x01(\fR\x04hash\x12\x12\n" +
+	"\x04last\x18\x06 \x01(\bR\x04last\"1\n" +
+	"\tFollowAck\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
+	"\x05leave\x18\x02 \x01(\bR\x05leave\"O\n" +
 	"\bStanding\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"y\n" +
@@ -3356,7 +3625,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x13PERMISSION_INTERNAL\x10\x04B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_client_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_wire_client_proto_goTypes = []any{
 	(Permission)(0),       // 0: baton.wire.v1.Permission
 	(*ClientFrame)(nil),   // 1: baton.wire.v1.ClientFrame
@@ -3388,13 +3657,16 @@ var file_wire_client_proto_goTypes = []any{
 	(*StreamReq)(nil),     // 27: baton.wire.v1.StreamReq
 	(*StreamInput)(nil),   // 28: baton.wire.v1.StreamInput
 	(*StreamOutput)(nil),  // 29: baton.wire.v1.StreamOutput
-	(*Standing)(nil),      // 30: baton.wire.v1.Standing
-	(*Successor)(nil),     // 31: baton.wire.v1.Successor
-	(*Signal)(nil),        // 32: baton.wire.v1.Signal
-	(*SignalsWanted)(nil), // 33: baton.wire.v1.SignalsWanted
-	(*Signals)(nil),       // 34: baton.wire.v1.Signals
-	(Code)(0),             // 35: baton.wire.v1.Code
-	(*StreamEnd)(nil),     // 36: baton.wire.v1.StreamEnd
+	(*Follow)(nil),        // 30: baton.wire.v1.Follow
+	(*FollowedReply)(nil), // 31: baton.wire.v1.FollowedReply
+	(*FollowAck)(nil),     // 32: baton.wire.v1.FollowAck
+	(*Standing)(nil),      // 33: baton.wire.v1.Standing
+	(*Successor)(nil),     // 34: baton.wire.v1.Successor
+	(*Signal)(nil),        // 35: baton.wire.v1.Signal
+	(*SignalsWanted)(nil), // 36: baton.wire.v1.SignalsWanted
+	(*Signals)(nil),       // 37: baton.wire.v1.Signals
+	(Code)(0),             // 38: baton.wire.v1.Code
+	(*StreamEnd)(nil),     // 39: baton.wire.v1.StreamEnd
 }
 var file_wire_client_proto_depIdxs = []int32{
 	3,  // 0: baton.wire.v1.ClientFrame.hello:type_name -> baton.wire.v1.Hello
@@ -3406,51 +3678,55 @@ var file_wire_client_proto_depIdxs = []int32{
 	14, // 6: baton.wire.v1.ClientFrame.close:type_name -> baton.wire.v1.CloseReq
 	15, // 7: baton.wire.v1.ClientFrame.detach:type_name -> baton.wire.v1.DetachReq
 	16, // 8: baton.wire.v1.ClientFrame.confirm:type_name -> baton.wire.v1.Confirm
-	32, // 9: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
-	33, // 10: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
+	35, // 9: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
+	36, // 10: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
 	27, // 11: baton.wire.v1.ClientFrame.stream:type_name -> baton.wire.v1.StreamReq
 	28, // 12: baton.wire.v1.ClientFrame.stream_input:type_name -> baton.wire.v1.StreamInput
-	5,  // 13: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
-	17, // 14: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
-	18, // 15: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
-	19, // 16: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
-	20, // 17: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
-	21, // 18: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
-	22, // 19: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
-	23, // 20: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
-	24, // 21: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
-	25, // 22: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
-	26, // 23: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
-	13, // 24: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
-	30, // 25: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
-	31, // 26: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
-	34, // 27: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
-	29, // 28: baton.wire.v1.ServerFrame.stream_output:type_name -> baton.wire.v1.StreamOutput
-	4,  // 29: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
-	4,  // 30: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
-	8,  // 31: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
-	0,  // 32: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
-	0,  // 33: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
-	9,  // 34: baton.wire.v1.Grant.login:type_name -> baton.wire.v1.Login
-	0,  // 35: baton.wire.v1.Login.permission:type_name -> baton.wire.v1.Permission
-	4,  // 36: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
-	4,  // 37: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
-	0,  // 38: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
-	4,  // 39: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
-	35, // 40: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
-	4,  // 41: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
-	35, // 42: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
-	35, // 43: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
-	36, // 44: baton.wire.v1.StreamOutput.end:type_name -> baton.wire.v1.StreamEnd
-	4,  // 45: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
-	4,  // 46: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
-	35, // 47: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
-	32, // 48: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
-	49, // [49:49] is the sub-list for method output_type
-	49, // [49:49] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	30, // 13: baton.wire.v1.ClientFrame.follow:type_name -> baton.wire.v1.Follow
+	32, // 14: baton.wire.v1.ClientFrame.follow_ack:type_name -> baton.wire.v1.FollowAck
+	5,  // 15: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
+	17, // 16: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
+	18, // 17: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
+	19, // 18: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
+	20, // 19: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
+	21, // 20: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
+	22, // 21: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
+	23, // 22: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
+	24, // 23: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
+	25, // 24: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
+	26, // 25: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
+	13, // 26: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
+	33, // 27: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
+	34, // 28: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
+	37, // 29: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
+	29, // 30: baton.wire.v1.ServerFrame.stream_output:type_name -> baton.wire.v1.StreamOutput
+	31, // 31: baton.wire.v1.ServerFrame.followed_reply:type_name -> baton.wire.v1.FollowedReply
+	4,  // 32: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
+	4,  // 33: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
+	8,  // 34: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
+	0,  // 35: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
+	0,  // 36: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
+	9,  // 37: baton.wire.v1.Grant.login:type_name -> baton.wire.v1.Login
+	0,  // 38: baton.wire.v1.Login.permission:type_name -> baton.wire.v1.Permission
+	4,  // 39: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
+	4,  // 40: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
+	0,  // 41: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
+	4,  // 42: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
+	38, // 43: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
+	4,  // 44: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
+	38, // 45: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
+	38, // 46: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
+	39, // 47: baton.wire.v1.StreamOutput.end:type_name -> baton.wire.v1.StreamEnd
+	38, // 48: baton.wire.v1.FollowedReply.code:type_name -> baton.wire.v1.Code
+	4,  // 49: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
+	4,  // 50: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
+	38, // 51: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
+	35, // 52: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
+	53, // [53:53] is the sub-list for method output_type
+	53, // [53:53] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_wire_client_proto_init() }
@@ -3473,6 +3749,8 @@ func file_wire_client_proto_init() {
 		(*ClientFrame_SignalsWanted)(nil),
 		(*ClientFrame_Stream)(nil),
 		(*ClientFrame_StreamInput)(nil),
+		(*ClientFrame_Follow)(nil),
+		(*ClientFrame_FollowAck)(nil),
 	}
 	file_wire_client_proto_msgTypes[1].OneofWrappers = []any{
 		(*ServerFrame_Hello)(nil),
@@ -3491,6 +3769,7 @@ func file_wire_client_proto_init() {
 		(*ServerFrame_Successor)(nil),
 		(*ServerFrame_Signals)(nil),
 		(*ServerFrame_StreamOutput)(nil),
+		(*ServerFrame_FollowedReply)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3498,7 +3777,7 @@ func file_wire_client_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_client_proto_rawDesc), len(file_wire_client_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   34,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

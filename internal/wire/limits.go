@@ -285,3 +285,6 @@ const (
 	// PushHistoryDivisor divides the byte budget to give the limit of all sessions' histories.
 	PushHistoryDivisor = 16
 )
+
+// ReplyHashBytes is the size of FollowedReply.hash.
+const ReplyHashBytes = 16

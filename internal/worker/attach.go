@@ -420,27 +420,28 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 		s.joinRoom(att)
 	}
 	attached := &wire.Attached{
-		Session:     s.id,
-		Epoch:       s.act.epoch,
-		Number:      att.number,
-		Node:        s.w.cfg.Self(),
-		Last:        win.last,
-		PushNext:    s.act.outbox.next,
-		PushFirst:   pastPushes{s}.firstSeqFor(att),
-		TtlUs:       s.act.clientTTLUS(),
-		Pivoted:     pivoted,
-		FrameLimit:  wire.FrameBytesMax,
-		ClusterId:   s.w.cfg.ClusterID(),
-		Gap:         gap,
-		Successor:   successor,
-		SpreadUs:    spreadUS,
-		Pass:        pass,
-		Permission:  att.permission,
-		Tab:         att.tab,
-		StandBySoon: s.w.successors.mayStandBySoon(att),
-		IdentityTag: wire.IdentityTag(att.grant.GetIdentity()),
-		Recovery:    s.act.life.Recovery,
-		LastPush:    wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
+		Session:      s.id,
+		Epoch:        s.act.epoch,
+		Number:       att.number,
+		Node:         s.w.cfg.Self(),
+		Last:         win.last,
+		PushNext:     s.act.outbox.next,
+		PushFirst:    pastPushes{s}.firstSeqFor(att),
+		TtlUs:        s.act.clientTTLUS(),
+		Pivoted:      pivoted,
+		FrameLimit:   wire.FrameBytesMax,
+		ClusterId:    s.w.cfg.ClusterID(),
+		Gap:          gap,
+		Successor:    successor,
+		SpreadUs:     spreadUS,
+		Pass:         pass,
+		Permission:   att.permission,
+		Tab:          att.tab,
+		StandBySoon:  s.w.successors.mayStandBySoon(att),
+		IdentityTag:  wire.IdentityTag(att.grant.GetIdentity()),
+		Recovery:     s.act.life.Recovery,
+		ServesFollow: true,
+		LastPush:     wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
 	}
 	if !att.listens && !att.guest {
 		addRetiredStreamToken(attached)
@@ -458,7 +459,7 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.leaveRoom(att, att.reconnectGrace())
-	s.leaveStreams(att)
+	s.endSubscriptions(att)
 	// Cancel the client's running queries: their responses cannot be delivered.
 	for _, r := range att.queries {
 		r.caller.abandon(errGaveUp)
@@ -491,7 +492,7 @@ func (s *session) expelClient(att *attachment, why *wire.Error) {
 func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
 	s.leaveRoom(att, att.reconnectGrace())
-	s.leaveStreams(att)
+	s.endSubscriptions(att)
 }
 
 // detachOp returns the operation with which the actor ends an attachment. From its start no new request of the client
@@ -551,6 +552,7 @@ func (s *session) followDetach(res *wire.Result, client string) {
 	}
 	s.act.change, s.act.last = res.GetAfter(), res.GetPosition()
 	delete(s.act.numbers, client)
+	s.noteChange()
 	s.act.presence.invalidate()
 	if len(s.act.numbers) == 0 {
 		s.deactivateIfIdle()

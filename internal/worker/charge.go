@@ -1,9 +1,42 @@
 package worker
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"context"
 
-// meteredLink is a Link whose client may have a rate limit. ChargeWrites counts written bytes against that limit.
-type meteredLink interface{ ChargeWrites(bytes int) }
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// meteredLink is a Link whose client may have a rate limit. rpcnet.Meter documents the methods.
+type meteredLink interface {
+	ChargeWrites(bytes int)
+	AwaitRun(ctx context.Context) error
+	ChargeRun(bytes int)
+}
+
+// meter returns what keeps the client's rate, if there is anything.
+func (att *attachment) meter() (meteredLink, bool) {
+	link := att.link
+	if att.gate != nil {
+		link = att.gate.Link
+	}
+	m, ok := link.(meteredLink)
+	return m, ok
+}
+
+// awaitRate blocks until the client's rate allows a run of a followed query. It fails only if ctx ends.
+func (att *attachment) awaitRate(ctx context.Context) error {
+	if m, ok := att.meter(); ok {
+		return m.AwaitRun(ctx)
+	}
+	return nil
+}
+
+// chargeRun counts the input and the reply of such a run against the client's rate.
+func (att *attachment) chargeRun(bytes int) {
+	if m, ok := att.meter(); ok {
+		m.ChargeRun(bytes)
+	}
+}
 
 // chargeWrites counts the bytes that a handler has written against the rate limit of the request's caller (P9). It
 // subtracts the size of the request's payload, which was counted when the request arrived.
@@ -15,8 +48,8 @@ func (w *Worker) chargeWrites(r *request, written int) {
 	if list, ok := r.work.(*callList); ok && r.external != nil && w.cfg.ChargeWrites != nil {
 		w.cfg.ChargeWrites(list.caller.GetWorker(), r.external.caller, extra)
 	} else if r.att != nil {
-		if link, ok := r.att.link.(meteredLink); ok {
-			link.ChargeWrites(extra)
+		if m, ok := r.att.meter(); ok {
+			m.ChargeWrites(extra)
 		}
 	}
 }

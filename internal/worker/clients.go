@@ -24,7 +24,7 @@ func (s *session) removeClient(client string) {
 		s.order.Remove(q.place)
 		s.w.access.removeClient(q.att)
 		s.leaveRoom(q.att, ReconnectGrace)
-		s.leaveStreams(q.att)
+		s.endSubscriptions(q.att)
 		if q.att.listens && len(s.queues) == 0 { // the last listener leaves a whole TTL behind
 			s.w.renewals.noteUseOf(s.id)
 		}

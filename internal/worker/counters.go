@@ -29,6 +29,10 @@ const (
 	StreamCancelled
 	StreamLost
 	StreamTooSlow
+	// A run of a followed query has sent its reply, or has found that the client has it.
+	FollowSent
+	FollowUnchanged
+	FollowRefused // a query was not followed, because of a limit
 	outcomeCount
 )
 

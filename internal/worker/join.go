@@ -46,13 +46,6 @@ func (g *joinGate) Send(f *wire.ServerFrame) error {
 	return nil
 }
 
-// ChargeWrites implements meteredLink.
-func (g *joinGate) ChargeWrites(bytes int) {
-	if link, ok := g.Link.(meteredLink); ok {
-		link.ChargeWrites(bytes)
-	}
-}
-
 func (g *joinGate) open() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -75,7 +75,7 @@ func (q nodeQuery) isActive() bool {
 // the session has become active, because the replica may then be ahead of the activation, which the next query would
 // read. It is also so if the session's state needs an upgrade.
 func (q nodeQuery) bindToReplica(ctx context.Context) (*read, error) {
-	position, ok := q.proposeMarker(ctx, q.sum.Owner)
+	position, ok := q.w.proposeMarker(ctx, q.sum.Owner)
 	if !ok || q.w.cfg.WaitApplied(ctx, position>>store.PositionBits) != nil {
 		return nil, errNotOwner
 	}
@@ -205,14 +205,14 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 // The replica must then also show that this session still exists.
 func (q nodeQuery) confirm(ctx context.Context, rd *read) bool {
 	if q.mayHaveEnded(rd.act) {
-		position, ok := q.proposeMarker(ctx, rd.act.owner)
+		position, ok := q.w.proposeMarker(ctx, rd.act.owner)
 		return ok && q.w.cfg.WaitApplied(ctx, position>>store.PositionBits) == nil &&
 			q.w.router.LocalLocation(q.sum.ID).Life().IsSameSession(rd.act.life)
 	}
 	if _, ok := q.w.leaseLeft(rd.act.owner.GetIncarnation()); ok {
 		return true
 	}
-	_, ok := q.proposeMarker(ctx, rd.act.owner)
+	_, ok := q.w.proposeMarker(ctx, rd.act.owner)
 	return ok
 }
 
@@ -235,8 +235,8 @@ func (q nodeQuery) mayHaveEnded(act *activation) (may bool) {
 
 // proposeMarker asks the leader whether an incarnation is still valid. It also returns a log position at or after all
 // commands that were committed before the call.
-func (q nodeQuery) proposeMarker(ctx context.Context, owner *wire.Owner) (position uint64, ok bool) {
-	res, err := q.w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: owner}}})
+func (w *Worker) proposeMarker(ctx context.Context, owner *wire.Owner) (position uint64, ok bool) {
+	res, err := w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: owner}}})
 	if err != nil {
 		return 0, false
 	}

@@ -96,15 +96,7 @@ func (s *session) newRead(q *queue, r *request) *read {
 	}
 	att := q.att
 	r.att = att
-	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
-	fence := handler.Fence{
-		Session:  s.id,
-		Epoch:    s.act.epoch,
-		Client:   att.name[:len(att.client)],
-		Seq:      r.seq,
-		Identity: att.grant.GetIdentity(),
-	}
-	rd.bind(s.w, c, fence)
+	rd := s.bindClientQuery(r, c)
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
 	rd.resp.Change, rd.resp.Settled = s.act.change, true
 	if att.guest {
@@ -116,6 +108,21 @@ func (s *session) newRead(q *queue, r *request) *read {
 		}
 		att.queries[r.seq] = r
 	}
+	return rd
+}
+
+// bindClientQuery prepares a query of the attachment r.att to run on the activation's present state, with the given keys
+// and items. s.mu is held.
+func (s *session) bindClientQuery(r *request, c contents) *read {
+	att := r.att
+	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
+	rd.bind(s.w, c, handler.Fence{
+		Session:  s.id,
+		Epoch:    s.act.epoch,
+		Client:   att.name[:len(att.client)],
+		Seq:      r.seq,
+		Identity: att.grant.GetIdentity(),
+	})
 	return rd
 }
 
@@ -184,7 +191,8 @@ func (rd *read) runAndRespond() {
 		return
 	}
 	if err == handler.ErrNeedsUpgrade {
-		rd.runAfterUpgrade()
+		rd.s.requestUpgrade()
+		rd.askToRetry(errRetry) // the retry waits for the upgrade
 		return
 	}
 	if wire.CodeOf(err) == wire.Code_NO_APP && rd.s.w.runsInApp(rd.req) {
@@ -212,15 +220,13 @@ func (rd *read) askToRetry(why *wire.Error) {
 	}
 }
 
-// runAfterUpgrade handles a query whose app has found the session's state in an older version. It makes the actor
-// upgrade the state, and tells the client to retry. The retry then waits for the upgrade.
-func (rd *read) runAfterUpgrade() {
-	s := rd.s
+// requestUpgrade makes the actor upgrade the session's state, after the app of a query has found it in an older version.
+// s.mu is not held.
+func (s *session) requestUpgrade() {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.upgrade.request(s)
 	s.wakeActor()
-	s.mu.Unlock()
-	rd.askToRetry(errRetry)
 }
 
 // outcome converts the results of the query's handler to the fields of its response.
@@ -251,7 +257,7 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	if w.isSuspect(rd.act, r) {
 		ctx := rd.view.Context()
 		run := rd.act.guard.beginRun(ctx, rd.run.fence, r.old)
-		if run == nil {
+		if r.permanent = run == nil; r.permanent {
 			return nil, w.crashedNodesError(rd.view.Session(), r.method)
 		}
 		defer rd.act.guard.endRun(ctx, run)

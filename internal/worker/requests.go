@@ -78,6 +78,10 @@ func (s *session) dispatchFrame(q *queue, f *wire.ClientFrame) *read {
 		s.handleAck(q, f.PushAck)
 	case *wire.ClientFrame_StreamInput:
 		s.handleStreamInput(q.att, f.StreamInput)
+	case *wire.ClientFrame_Follow:
+		s.handleFollow(q.att, f.Follow)
+	case *wire.ClientFrame_FollowAck:
+		q.att.following.handleAck(f.FollowAck)
 	case *wire.ClientFrame_Close:
 		if q.att.listens {
 			q.att.link.Bye(wire.Code_NOT_READ_ONLY, "a listener cannot close the session")
@@ -252,6 +256,7 @@ func (s *session) replyFromCache(q *queue, r *request) bool {
 // whose replies are now in the deduplication window, and starts the queries that need not wait any longer. s.mu is
 // held.
 func (s *session) recheckQueues() {
+	s.noteChange()
 	for _, q := range s.queues {
 		for _, r := range q.waiting {
 			if !r.running && s.replyFromCache(q, r) {

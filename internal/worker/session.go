@@ -104,7 +104,8 @@ type session struct {
 	inbox       inbox
 	guard       *crashGuard // nil unless the last two owners have crashed; see guardFor
 	streams     streams.Table
-	room        *room.Room // carries signals and presence; nil until a client needs it
+	followed    *followedQueries // nil unless a client follows a query
+	room        *room.Room       // carries signals and presence; nil until a client needs it
 	// activeUntil is the time on the worker's clock until which the session stays active even without clients.
 	activeUntil time.Duration
 }
@@ -161,6 +162,8 @@ type attachment struct {
 	// queries holds the client's running queries by seq, so that they can be cancelled. It omits the queries of methods
 	// that never block (handler.Method.Quick).
 	queries map[uint64]*request
+	// following holds the queries that the client follows. It is nil until the client has followed one.
+	following *followingClient
 	// listens is set for a listener, which only reads and has no record in the
 	// log; see listen.go.
 	listens bool
@@ -580,6 +583,7 @@ func (s *session) rebuildActivation(res *wire.Result) {
 		s.replaceActivation(res)
 	}
 	s.omitAbsentClients()
+	s.noteChange()
 	for client, q := range s.queues {
 		if s.act.numbers[client] != q.att.number {
 			s.disconnectDisplacedClient(client, q)

@@ -81,6 +81,7 @@ func (b *batch) applyResult(r *request, cmd *wire.Command, res *wire.Result) {
 		s.act.applyCommand(cmd, res)
 		if cmd.GetWrite() != nil {
 			s.act.label = r.label
+			s.noteChange()
 			s.sendSignals(r.signals)
 		}
 	}

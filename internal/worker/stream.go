@@ -40,10 +40,11 @@ func (s *session) handleStreamInput(att *attachment, in *wire.StreamInput) {
 	s.wakeActor()
 }
 
-// leaveStreams ends what an attachment gets of its streams. They count as absent until their tab follows them on
-// another attachment. s.mu is held.
-func (s *session) leaveStreams(att *attachment) {
+// endSubscriptions ends an attachment's followed queries, and what it gets of its streams. The streams count as absent
+// until their tab follows them on another attachment. s.mu is held.
+func (s *session) endSubscriptions(att *attachment) {
 	att.isDisconnected = true
+	att.following.endAll()
 	s.streams.Disconnect(att, s.w.cfg.Clock.Now())
 }
 

@@ -109,10 +109,11 @@ func (u *wakeups) deactivateIdleSessions() {
 }
 
 // wakeSessionsForHooks wakes the actor of each active session that has members or is new, after an app has connected or
-// left. The hooks may have changed, so some may be due now.
+// left. The hooks may have changed, so some may be due now. Followed queries run again, because their code may be new.
 func (u *wakeups) wakeSessionsForHooks() {
 	for _, s := range u.w.allSessions() {
 		s.mu.Lock()
+		s.noteChange()
 		if s.act != nil && (len(s.act.numbers)+len(s.act.members) > 0 || s.act.isNew) {
 			s.wakeActor()
 		}

@@ -232,8 +232,9 @@ type Worker struct {
 	wakeups     wakeups
 	renewals    renewals
 	counters    counters
-	changed     *broadcast // wakes the goroutines that wait for the local replica to advance
-	stallBegan  *broadcast // wakes the goroutines that wait for an Attach when the log stops answering
+	followed    atomic.Int64 // the number of followed queries
+	changed     *broadcast   // wakes the goroutines that wait for the local replica to advance
+	stallBegan  *broadcast   // wakes the goroutines that wait for an Attach when the log stops answering
 	closed      atomic.Bool
 }
 

@@ -31,6 +31,7 @@ type cluster struct {
 	links     *links
 	tabs      map[uint64]*tab
 	streams   map[uint64]*stream
+	followed  map[uint64]context.CancelFunc // the functions that stop the followed queries
 
 	began     time.Time
 	appsClock *appsClock
@@ -49,6 +50,7 @@ func newCluster(dropsMessages bool) *cluster {
 		journal:   newJournal(),
 		tabs:      map[uint64]*tab{},
 		streams:   map[uint64]*stream{},
+		followed:  map[uint64]context.CancelFunc{},
 		began:     time.Now(),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())

@@ -44,6 +44,8 @@ func (c *cluster) start(cmd *command) {
 	case "disconnect":
 		c.links.disconnect(cmd.App)
 	case "settle":
+	case "unfollow":
+		c.followed[cmd.Followed]()
 	case "drop":
 		t := c.tabs[cmd.Tab]
 		t.drop()
@@ -114,8 +116,11 @@ func (c *cluster) actionOf(cmd *command) action {
 }
 
 func (c *cluster) actionOfTab(t *tab, cmd *command) action {
-	if cmd.Op == "open_stream" {
+	switch cmd.Op {
+	case "open_stream":
 		return c.addStream(t, cmd)
+	case "follow":
+		return c.startFollowing(t, cmd)
 	}
 	return func(ctx context.Context) ([]byte, error) {
 		switch cmd.Op {

@@ -68,6 +68,8 @@ type command struct {
 	Stream uint64 `json:"stream"`
 	Format string `json:"format"` // of Input: "text", "bytes" for base64, or empty
 
+	Followed uint64 `json:"followed"`
+
 	Name  string          `json:"name"`
 	Input json.RawMessage `json:"input"`
 
@@ -141,6 +143,8 @@ type event struct {
 
 	Stream uint64 `json:"stream,omitempty"`
 	Format string `json:"format,omitempty"` // "bytes" if Value is base64
+
+	Followed uint64 `json:"followed,omitempty"`
 
 	Name  string          `json:"name,omitempty"`
 	To    string          `json:"to,omitempty"`

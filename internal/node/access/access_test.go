@@ -216,3 +216,16 @@ func TestTokensAroundARevocation(t *testing.T) {
 		}
 	}
 }
+
+// A relay sees no frame of a run whose reply is unchanged, so the owner must delay the next run.
+func TestRunsOfARelayedClientWaitForItsRate(t *testing.T) {
+	gate := admission.NewGate(admission.Config{UserRate: 1, Clock: env.OSClock{}, Wall: wall, Log: quiet})
+	ada := relayedMeter{gate: gate, grant: &wire.Grant{Identity: "ada"}}
+	bob := relayedMeter{gate: gate, grant: &wire.Grant{Identity: "bob"}}
+	impatient, cancel := context.WithCancel(t.Context())
+	cancel()
+	wantCode(t, ada.AwaitRun(impatient), wire.Code_OK)
+	ada.ChargeRun(2 * wire.QueryReplyBytesMax)
+	wantCode(t, ada.AwaitRun(impatient), wire.Code_TOO_MANY)
+	wantCode(t, bob.AwaitRun(impatient), wire.Code_OK)
+}

@@ -62,7 +62,7 @@ func (c *Callers) RegisterPeerCalls(s *peer.Services) {
 // ServeClient serves the stream of an authorized client, within the limits of its user or address.
 func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who worker.Admission) {
 	if st.Relayed() && who.Grant != nil && !admission.IsExempt(who.Grant) {
-		st.SetMeter(relayedMeter{c.charges, st.RelayName(), who.Grant.Key()})
+		st.SetMeter(relayedMeter{c.charges, st.RelayName(), c.cfg.Gate, who.Grant})
 	}
 	if st.Relayed() || who.Grant == nil { // the client's own node limits it
 		c.cfg.Serve(st, first, who)
@@ -115,18 +115,24 @@ type clientMeter struct{ caller *admission.Caller }
 func (m clientMeter) AwaitFrame(ctx context.Context, f *wire.ClientFrame) error {
 	work, req := admission.WorkQuery, f.GetRequest()
 	message := f.GetStreamInput().GetMessage()
-	if req != nil || f.GetSignal() != nil || f.GetStreamInput() != nil {
+	if req != nil || f.GetSignal() != nil || f.GetStreamInput() != nil || f.GetFollow() != nil {
 		m.caller.Use()
 	}
 	if f.GetCancel() != nil || len(message) > 0 || req != nil && !req.GetReadOnly() {
 		work = admission.WorkCall
 	}
-	return m.caller.Await(ctx, work+len(req.GetPayload())+len(f.GetSignal().GetPayload())+len(message))
+	return m.caller.Await(ctx, work+len(req.GetPayload())+len(f.GetSignal().GetPayload())+len(f.GetFollow().GetPayload())+len(message))
 }
 
 func (m clientMeter) ChargeResponse(bytes int) { m.caller.Charge(admission.WorkOfReading(bytes)) }
 
 func (m clientMeter) ChargeWrites(bytes int) { m.caller.Charge(admission.WorkOfWriting(bytes)) }
+
+func (m clientMeter) AwaitRun(ctx context.Context) error {
+	return m.caller.Await(ctx, admission.WorkQuery)
+}
+
+func (m clientMeter) ChargeRun(bytes int) { m.ChargeResponse(bytes) }
 
 // callInUse requests those of some sessions that are in use at a node.
 var callInUse = peer.Method[[]string, []string]{Name: "node.in-use", ServedBy: peer.AnyNode}

@@ -122,7 +122,8 @@ func (c *Callers) ChargeAppTime(user wire.CallerKey, spent time.Duration) {
 type relayedMeter struct {
 	charges *chargeReporter
 	node    string // its name
-	key     wire.CallerKey
+	gate    *admission.Gate
+	grant   *wire.Grant
 }
 
 func (relayedMeter) AwaitFrame(context.Context, *wire.ClientFrame) error { return nil }
@@ -130,6 +131,17 @@ func (relayedMeter) ChargeResponse(int)                                  {}
 
 func (m relayedMeter) ChargeWrites(bytes int) {
 	if work := admission.WorkOfWriting(bytes); work > 0 {
-		m.charges.add(m.node, m.key, work)
+		m.charges.add(m.node, m.grant.Key(), work)
 	}
+}
+
+// AwaitRun uses the caller's rate at this node. A run that changes no reply sends no frame, so the relay cannot delay it.
+func (m relayedMeter) AwaitRun(ctx context.Context) error {
+	caller := m.gate.Admit(admission.Credentials{Port: admission.WebSocket, Grant: m.grant})
+	defer caller.Leave()
+	return caller.Await(ctx, admission.WorkQuery)
+}
+
+func (m relayedMeter) ChargeRun(bytes int) {
+	m.gate.Charge(m.grant.Key(), admission.WorkOfReading(bytes))
 }

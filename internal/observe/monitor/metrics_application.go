@@ -43,6 +43,12 @@ var (
 		"Streams whose close hooks have run on this node: done, failed, cancelled, lost or too_slow.",
 		"reason",
 	)
+	metricFollowed        = newMetricDesc("followed_queries", "Queries that clients follow in the sessions of this node.")
+	metricFollowedResults = newMetricDesc(
+		"followed_query_results_total",
+		"Runs of followed queries whose reply was sent or unchanged, and queries that this node refused to follow because of a limit.",
+		"outcome",
+	)
 	metricSignals = newMetricDesc(
 		"signals_total",
 		"Signals and changes of presence in the sessions of this node: received, delivered to a client or handler, replaced under load, or refused.",
@@ -97,6 +103,10 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricStreamsClosed, count(worker.StreamCancelled), "cancelled")
 	to.counter(metricStreamsClosed, count(worker.StreamLost), "lost")
 	to.counter(metricStreamsClosed, count(worker.StreamTooSlow), "too_slow")
+	to.gauge(metricFollowed, float64(src.Worker.FollowedQueries()))
+	to.counter(metricFollowedResults, count(worker.FollowSent), "sent")
+	to.counter(metricFollowedResults, count(worker.FollowUnchanged), "unchanged")
+	to.counter(metricFollowedResults, count(worker.FollowRefused), "refused")
 	signals := src.Worker.SignalCounts()
 	to.counter(metricSignals, signals.Received.Load(), "received")
 	to.counter(metricSignals, signals.Delivered.Load(), "delivered")

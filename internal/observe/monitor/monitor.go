@@ -65,6 +65,7 @@ type Sources struct {
 		Count(worker.Outcome) uint64
 		Shed(worker.Bottleneck) uint64
 		SignalCounts() *room.Counts
+		FollowedQueries() int
 	}
 	Database  func() cluster.DatabaseStats
 	Meter     *meter.Meter

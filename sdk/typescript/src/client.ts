@@ -12,6 +12,7 @@ export type { Credentials } from './client/login.js'
 export type { Membership } from './client/page.js'
 export {
   type CreateOptions,
+  type FollowOptions,
   type JoinOptions,
   type RequestOptions,
   type Revoked,

@@ -139,7 +139,7 @@ export async function checkLogins(t, cluster, baton) {
     await assert.rejects(eve.call('rename', 'late'), { code: 'revoked' })
   })
 
-  await t.test('useQuery follows pushes, inputs and errors', async t => {
+  await t.test('useQuery follows changes, inputs and errors', async t => {
     const session = handle(t, 'ada', 'doc:ada-2'),
       other = handle(t, 'ada', 'doc:ada-2')
     const hook = renderHook(t, ({ text }) => useQuery(session, 'title', { text }), { text: '!' })
@@ -152,15 +152,17 @@ export async function checkLogins(t, cluster, baton) {
     await other.call('rename', 'secret')
     await want('v20?', 'application_error')
     await other.call('renameQuietly', 'quiet')
-    hook.last.refresh()
     await want('quiet?')
+    const runs = titleRuns
+    hook.last.refresh()
+    await untilEqual(() => titleRuns > runs, true)
     await other.close()
     await want('quiet?', 'session_closed')
   })
 
-  await t.test('useQuery polls, and stops with its component', async t => {
+  await t.test('useQuery needs no push, and stops with its component', async t => {
     const session = handle(t, 'ada', 'doc:ada-3')
-    const hook = renderHook(t, props => useQuery(props.session, 'title', undefined, { pollMs: 10 }), { session })
+    const hook = renderHook(t, props => useQuery(props.session, 'title'), { session })
     await untilEqual(() => hook.last?.data, '')
     await session.call('renameQuietly', 'quiet')
     await untilEqual(() => hook.last.data, 'quiet')
@@ -172,7 +174,7 @@ export async function checkLogins(t, cluster, baton) {
     assert.ok(titleRuns <= before + 1, 'the query still runs')
   })
 
-  await t.test('useQuery tries a failed query again, without a push', async t => {
+  await t.test('useQuery tries a failed query again, without a change', async t => {
     const session = handle(t, 'ada', 'doc:ada-5')
     titleFailures = 2
     const hook = renderHook(t, () => useQuery(session, 'title'))
@@ -213,6 +215,7 @@ export async function checkLogins(t, cluster, baton) {
     const want = (hook, values) => untilEqual(() => hook.last?.map(p => [p.identity, p.value]), values)
     const first = renderHook(t, () => usePresence(session))
     await want(first, [])
+    await other.join()
     other.setPresence('typing')
     await want(first, [['ada', 'typing']])
     const second = renderHook(t, () => usePresence(session))

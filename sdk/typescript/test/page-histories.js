@@ -119,6 +119,19 @@ test('a stream that nobody reads stops its messages, and harms no other stream, 
   assert.deepEqual(await readAll(paused), numbers)
 })
 
+test('1,000 calls beside 40 unchanged queries and a busy stream', async t => {
+  const room = logIn(t, 'ada').session('room:busy', open)
+  const looks = range(1, 40).map(() => room.follow('hand'))
+  for (const { value } of await Promise.all(looks.map(look => look.next()))) assert.equal(value, 0)
+  const changes = Promise.all(looks.map(look => look.next()))
+  const dealToOthers = async () => {
+    for (const n of range(1, 100)) await room.call('deal', { user: 'bob', n })
+  }
+  await Promise.all([checkEchoes(room.stream('echo'), 500, 0), ...range(1, 10).map(dealToOthers)])
+  await room.call('deal', { user: 'ada', n: 7 })
+  for (const { value } of await changes) assert.equal(value, 7)
+})
+
 test('a stream has no hole and no double after client_gone', async t => {
   const id = 'room:gone'
   const own = new Set()

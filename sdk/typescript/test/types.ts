@@ -262,10 +262,10 @@ const table = defineSession({
 defineSession({ ttlSeconds: 3600, alarms: { remind: (tx, text: string) => tx.push('a', text) } })
 // @ts-expect-error: the input is not declared
 defineSession({ ttlSeconds: 3600, tasks: { remind: task(async (t, text: string) => t.emit(text)) } })
-// @ts-expect-error: the handler takes another input
 defineSession({
   ttlSeconds: 3600,
   inputs: { remind: shape<number>() },
+  // @ts-expect-error: the handler takes another input
   tasks: { remind: task(async (t, text: string) => t.emit(text)) },
 })
 
@@ -362,7 +362,11 @@ defineSession({
 })
 const boardHandle = connect().session<typeof board>('board:1')
 expectType<string | undefined>()(useQuery(boardHandle, 'title').data)
-useQuery(boardHandle, 'letter', 1, { pollMs: 1000 })
+useQuery(boardHandle, 'letter', 1)
+for await (const letter of boardHandle.follow('letter', 1, { onError: error => error.code }))
+  expectType<string>()(letter)
+// @ts-expect-error: not a query
+boardHandle.follow('titel')
 // @ts-expect-error: the input is missing
 useQuery(boardHandle, 'letter')
 // @ts-expect-error: not a query

@@ -9,7 +9,6 @@ const room = defineSession({
   calls: {
     say(tx, text) {
       tx.state.messages.push({ by: tx.identity, text })
-      tx.push('said', text)
     },
   },
   queries: {

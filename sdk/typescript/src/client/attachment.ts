@@ -9,7 +9,7 @@ import { type Tokens, TokenUse } from './tokens.js'
 
 /** How a page is connected to a session. */
 export type State =
-  /** The page has no call, query or `pushes` that needs a connection. */
+  /** The page has no call, query, `follow` or `pushes` that needs a connection. */
   | { is: 'idle' }
   /**
    * `node` serves the session, after `pauseMs` in which none did. `planned` is set after a move that the page followed

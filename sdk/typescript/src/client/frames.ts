@@ -73,6 +73,8 @@ const clientFrames = {
   signal: [14, { name: 1, payload: 2 }],
   signalsWanted: [15, { mark: 1 }],
   streamInput: [24, { stream: 1, received: 2, paused: 3, number: 4, message: 5, leave: 6, status: 7, text: 8 }],
+  follow: [25, { id: 1, method: 2, payload: 3, hash: 4 }],
+  followAck: [26, { id: 1, leave: 2 }],
 } as const
 
 export type ClientKind = keyof typeof clientFrames
@@ -146,6 +148,7 @@ const serverFrames = {
     lastPush: m.text(30),
     tab: m.text(41),
     identityTag: m.text(43),
+    servesFollow: m.number(44) > 0,
   }),
   3: (m: Message) => ({ kind: 'redirect' as const, owner: node(m.messages(1)[0]) }),
   4: (m: Message) => ({
@@ -210,6 +213,15 @@ const serverFrames = {
     end: m.messages(5).map(streamEnd)[0],
     released: m.number(6) > 0,
     ackWanted: m.number(7) > 0,
+  }),
+  25: (m: Message) => ({
+    kind: 'followedReply' as const,
+    id: m.number(1),
+    code: m.number(2),
+    message: m.text(3),
+    payload: m.bytes(4),
+    hash: m.bytes(5),
+    last: m.number(6) > 0,
   }),
   30: () => ({ kind: 'ackWanted' as const }),
 }

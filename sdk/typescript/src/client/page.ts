@@ -4,6 +4,7 @@ import { errorOf, hasCode } from './errors.js'
 import { Follower } from './follower.js'
 import { Listeners } from './listeners.js'
 import type { Login } from './login.js'
+import { type FollowedReply, QueryFollower } from './query-follower.js'
 import { type Listener, SignalReceiver, SignalSender } from './signals.js'
 import { detachedEnd, type StreamLink } from './stream-link.js'
 import { after, type Limit, now } from './time.js'
@@ -60,6 +61,7 @@ export class Page {
   readonly #callers: { guest?: Caller; reader?: Caller } = {}
   readonly #leaving = new Set<Promise<void>>()
   #receiver: SignalReceiver | undefined
+  #queryFollower: QueryFollower | undefined
   /** When an attachment that has failed may be tried again. After a refusal that is never, until something revives it. */
   readonly #retryAt = { guest: 0, receiver: 0 }
   readonly #noPlaceAt = { guest: -Infinity, reader: -Infinity }
@@ -244,6 +246,12 @@ export class Page {
     }
   }
 
+  /** Yields each new outcome of a query; see Session.follow. */
+  async *follow({ method, payload }: Request, signal: AbortSignal | undefined): AsyncGenerator<FollowedReply, void> {
+    if (!this.#queryFollower) this.#add((this.#queryFollower = new QueryFollower(this.access)))
+    yield* this.#queryFollower.follow(method, payload, signal, () => this.#reconcileIn(0))
+  }
+
   get #wantsGuest(): boolean {
     return this.#reasons.size > 0 || now() < this.#usedUntil.guest
   }
@@ -286,6 +294,7 @@ export class Page {
       { guest, reader } = this.#callers
     const guestTakesQueries = guest?.hasBeenLive && this.#wantsGuest
     if (this.#listeners.size === 0) this.#receiver?.end()
+    if (this.#queryFollower?.isIdle) this.#queryFollower.end()
     if (!this.#wantsGuest && !guest?.isBusy) this.#leave('guest')
     if (!reader?.isBusy && (time >= usedUntil.reader || guestTakesQueries)) this.#leave('reader')
     this.#beginAttachments()
@@ -357,6 +366,7 @@ export class Page {
     this.#followers.delete(attachment as Follower)
     if (this.#attachments.size === 0) this.#unwatchLogin()
     if (attachment === this.#callers.reader) delete this.#callers.reader
+    if (attachment === this.#queryFollower) this.#queryFollower = undefined
     if (attachment === this.#receiver) {
       this.#receiver = undefined
       this.#retryAt.receiver = retryAt
@@ -400,7 +410,9 @@ export class Page {
   /** Reports the state of the attachment that matters most. One that is just beginning yields to one that is live. */
   #report(end?: State): void {
     const { guest, reader } = this.#callers
-    const all = [guest, ...this.#followers, this.#receiver, reader].filter(attachment => attachment !== undefined)
+    const all = [guest, ...this.#followers, this.#queryFollower, this.#receiver, reader].filter(
+      attachment => attachment !== undefined,
+    )
     this.#state =
       (all.find(attachment => attachment.hasBeenLive) ?? all[0])?.state ??
       end ??

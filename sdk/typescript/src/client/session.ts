@@ -2,7 +2,7 @@ import type { Access, State } from './attachment.js'
 import { noBytes, randomBytes, sha256, toBase64, toBytes, toHex, toText } from './bytes.js'
 import type { Request } from './caller.js'
 import type { Connection } from './connection.js'
-import { BatonError, hasCode } from './errors.js'
+import { BatonError, errorOf, hasCode } from './errors.js'
 import type { Answer, HTTPTransport } from './http.js'
 import { HTTPUser } from './http-user.js'
 import { notify } from './listeners.js'
@@ -66,6 +66,13 @@ export interface JoinOptions extends RequestOptions {
    * user's access may have changed.
    */
   wait?: boolean
+}
+
+export interface FollowOptions {
+  /** Ends the loop without an error. */
+  signal?: AbortSignal
+  /** Is called when the query's handler has failed. The loop goes on, and yields the next reply. The default is `console.warn`. */
+  onError?(error: BatonError): void
 }
 
 /** The options of `create` with a type. A login has none of the last three. */
@@ -299,6 +306,30 @@ export class Session<T extends AnyType = AnyType> {
     return this.#run(handlerOperation(false, method, input), options)
   }
 
+  /**
+   * Yields the reply of a query, and then each reply that differs from the one before. The node runs the query again after
+   * the session has changed, at most every 50 ms. The loop reconnects without a time limit, and never goes back to an older
+   * reply. A slow loop skips replies, and gets the latest. The page does not become a member.
+   *
+   * It throws a BatonError when the session or the access ends, with `unknown_method` or `not_read_only` for another name than
+   * a query's, and with `too_many` if the handle follows 64 queries already. It needs a handle with a ticket or credentials.
+   */
+  async *follow<Name extends keyof Queries<T> & string>(
+    method: Name,
+    ...[input, { signal, onError = console.warn } = {}]: Arguments<Queries<T>[Name], FollowOptions>
+  ): AsyncGenerator<Reply<Queries<T>[Name]>, void> {
+    if (signal?.aborted) return
+    const { payload, route } = handlerOperation(false, method, input)
+    const decode = route.isRaw ? copyBytes : decodeReply
+    for await (const reply of this.#needPage().follow(this.#pageRequest(false, method, payload, {}), signal)) {
+      // Each generator takes some microtasks to pass the reply on.
+      if (signal?.aborted) return
+      this.#shared.login.check()
+      if (reply.code === 0) yield decode(reply.payload)
+      else onError(errorOf(reply))
+    }
+  }
+
   /** Returns a token that only listens, and the URL for an EventSource. It lasts 900 seconds by default, and at most 3,600. */
   async listenToken(
     options: RequestOptions & { ttlSeconds?: number; open?: boolean } = {},
@@ -507,7 +538,7 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   #needPage(): Page {
-    if (!this.#page) throw new TypeError('only a handle with a ticket or credentials can join')
+    if (!this.#page) throw new TypeError('only a handle with a ticket or credentials can join, or follow a query')
     return this.#page
   }
 

@@ -163,6 +163,12 @@ export class Driver {
       case 'stream_closed':
         this.records.stream(event.stream).close(event.error && this.#toError(event.error))
         break
+      case 'followed_reply':
+        this.records.followed(event.followed).receive(event.value, event.error && this.#toError(event.error))
+        break
+      case 'followed_ended':
+        this.records.followed(event.followed).hasEnded = true
+        break
       default:
         this.records.apply(event)
     }

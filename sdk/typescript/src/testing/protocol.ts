@@ -34,6 +34,8 @@ export type EngineEvent =
   | RecordEvent
   | { type: 'stream_message'; stream: number; value: unknown; format?: 'bytes' }
   | { type: 'stream_closed'; stream: number; error?: ErrorBody }
+  | { type: 'followed_reply'; followed: number; value?: unknown; error?: ErrorBody }
+  | { type: 'followed_ended'; followed: number }
   | { type: 'app'; app: number; messages: NodeMessage[] }
   | { type: 'done'; id: number; value?: unknown; error?: ErrorBody }
   | { type: 'failure'; error: ErrorBody }

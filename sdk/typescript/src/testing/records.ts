@@ -84,12 +84,27 @@ export class StreamRecord {
   }
 }
 
-/** The records of a cluster's sessions, tabs and streams. */
+/** What the engine has reported of one followed query. */
+export class FollowedRecord {
+  readonly replies: unknown[] = []
+  hasEnded = false
+  error: BatonError | undefined
+
+  constructor(readonly number: number) {}
+
+  receive(reply: unknown, error: BatonError | undefined): void {
+    this.error = error
+    if (!error) this.replies.push(reply)
+  }
+}
+
+/** The records of a cluster's sessions, tabs, streams and followed queries. */
 export class Records {
   /** The sessions that have not ended, by id. */
   readonly sessions = new Map<string, SessionRecord>()
   readonly #tabs: TabRecord[] = []
   readonly #streams: StreamRecord[] = []
+  readonly #followed: FollowedRecord[] = []
 
   /** Returns the record of a session, and adds it if it is missing. */
   session(id: string): SessionRecord {
@@ -111,6 +126,16 @@ export class Records {
 
   stream(number: number): StreamRecord {
     return this.#streams[number - 1]!
+  }
+
+  addFollowed(): FollowedRecord {
+    const followed = new FollowedRecord(this.#followed.length + 1)
+    this.#followed.push(followed)
+    return followed
+  }
+
+  followed(number: number): FollowedRecord {
+    return this.#followed[number - 1]!
   }
 
   apply(event: RecordEvent): void {

@@ -5,6 +5,7 @@ import type { SessionType } from '../define.js'
 import { encode } from '../json.js'
 import type { Claims, Permission } from '../login.js'
 import type { Command, Driver } from './driver.js'
+import { TestFollowed } from './followed.js'
 import type { TabRecord, TestSignal } from './records.js'
 import { TestStream } from './stream.js'
 
@@ -55,6 +56,17 @@ export class TestTab<T extends SessionType> implements Caller {
     ...[input]: Arguments<Queries<T>[Name], never>
   ): Promise<Reply<Queries<T>[Name]>> {
     return this.#request('query', name, input)
+  }
+
+  /** Follows a query, and resolves when its first reply or error has arrived. */
+  async follow<Name extends keyof Queries<T> & string>(
+    name: Name,
+    ...[input]: Arguments<Queries<T>[Name], never>
+  ): Promise<TestFollowed<Reply<Queries<T>[Name]>>> {
+    const record = this.#driver.records.addFollowed()
+    const command = { op: 'follow', session: this.#session, tab: this.#record.number, followed: record.number, name }
+    await this.#driver.request(command, encode(input, 'the input'))
+    return new TestFollowed(this.#driver, record)
   }
 
   /** Passes a signal to its handler, or relays it to the other tabs. It fails with `unknown_method` if the type does neither. */

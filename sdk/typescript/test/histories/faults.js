@@ -13,6 +13,7 @@ export const faults = {
   ],
   'a call overtakes a new listener': ['return this.#pending.get(id);', 'return void 0;'],
   'a new attachment lacks the presence': ['if (this.#presence) this.#unsent.set("", this.#presence);', ''],
+  'a new channel lacks the followed queries': ['if (query.channel !== channel)', 'if (!query.channel)'],
   'a logout leaves the attachments': ['this.#login.watch(this.#logOut)', '() => {}'],
 }
 

@@ -21,6 +21,10 @@ class Wishes {
   listeners = []
   /** Each has `got`, `want`, `stop`, and `end` after its end. */
   loops = []
+  /** The followed queries. Each has `last`, `stop`, and `end` after its end. */
+  looks = []
+  /** What each of them must show: a number, or the code of an AppError. */
+  hand = 0
 
   get isMember() {
     return this.joins.length > 0
@@ -42,6 +46,9 @@ const weights = {
   unlisten: 1,
   follow: 3,
   unfollow: 1,
+  look: 2,
+  lookAway: 1,
+  deal: 3,
   call: 2,
   hear: 2,
   failCredentials: 3,
@@ -184,6 +191,7 @@ export class History {
     this.session = this.#excuseLongAbsence(this.client.session(this.id))
     this.session.onerror = () => {}
     this.listen()
+    this.look()
     await this.follow()
     if (isCalm) assert.equal(this.#asked, 1, 'the page has asked for more than one token')
   }
@@ -315,6 +323,40 @@ export class History {
     this.#takeAny(this.wishes.loops)?.stop()
   }
 
+  /** Follows the user's hand, whose numbers only rise. */
+  look() {
+    const { session, user } = this
+    const stopped = new AbortController()
+    const look = { last: undefined, stop: () => stopped.abort() }
+    const onError = error => {
+      look.last = error.appCode ?? error.code
+    }
+    const read = async () => {
+      let newest = -1
+      for await (const hand of session.follow('hand', undefined, { signal: stopped.signal, onError })) {
+        if (user !== this.user) this.#faults.push(`a followed query of ${user} has got ${hand} after the logout`)
+        if (hand < newest || hand === look.last) this.#faults.push(`a followed query has got ${hand} after ${newest}`)
+        newest = look.last = hand
+      }
+    }
+    read().catch(error => {
+      look.end = error.code
+    })
+    this.wishes.looks.push(look)
+  }
+
+  lookAway() {
+    this.#takeAny(this.wishes.looks)?.stop()
+  }
+
+  /** Changes the user's hand and another, without a push. */
+  async deal() {
+    const isHidden = this.#random() < 0.2
+    await this.backEnd.call('deal', { user: this.user, n: isHidden ? -1 : ++this.#number })
+    this.wishes.hand = isHidden ? 'hidden' : this.#number
+    await this.backEnd.call('deal', { user: 'bob', n: ++this.#number })
+  }
+
   async call() {
     this.wishes.hasCalled = true
     await this.session.call(
@@ -379,6 +421,7 @@ export class History {
     ])
     for (const loop of wishes.loops.splice(0))
       await this.#eventually('the end of a loop', () => loop.end, 'permission_denied')
+    await this.#awaitEndOfLooks(wishes, 'permission_denied')
     for (const listener of wishes.listeners)
       await this.#eventually('what a refused listener sees', () => listener.others, [])
     await this.backEnd.call('ban', '')
@@ -396,6 +439,7 @@ export class History {
     await assert.rejects(session.call('say', 0), { code: 'logged_out' })
     await this.backEnd.call('whisper', { user, n: 'for the former user' })
     for (const loop of wishes.loops) await this.#eventually('the end of a loop', () => loop.end, 'logged_out')
+    await this.#awaitEndOfLooks(wishes, 'logged_out')
     await this.#check()
     await cleanUp(session, wishes)
   }
@@ -404,10 +448,13 @@ export class History {
     const { session, wishes } = this
     await this.show()
     await this.join()
+    this.look()
+    await this.#check()
     this.#isExcused = true
     await this.backEnd.close()
     await this.#eventually('the end of the handle', () => session.state.is, 'ended')
     for (const loop of wishes.loops) await this.#eventually('the end of a loop', () => loop.end, 'done')
+    await this.#awaitEndOfLooks(wishes, 'session_closed')
     await this.#eventually(
       'the end of the stream',
       () => /^(session_closed|unknown_session)$/.test(this.#echo.end),
@@ -416,6 +463,11 @@ export class History {
     await cleanUp(session, wishes)
     await assert.rejects(session.join(), { code: 'session_closed' })
     await assert.rejects(this.backEnd.query('here'), error => /^(session_closed|unknown_session)$/.test(error.code))
+  }
+
+  async #awaitEndOfLooks(wishes, code) {
+    for (const look of wishes.looks.splice(0))
+      await this.#eventually('the end of a followed query', () => look.end, code)
   }
 
   /** Waits until the page, its neighbour and the room agree with the model. */
@@ -434,6 +486,8 @@ export class History {
     )
     for (const loop of wishes.loops)
       await this.#eventually('the pushes of a loop', () => [loop.got, loop.end], [loop.want, undefined])
+    for (const look of wishes.looks)
+      await this.#eventually('a followed query', () => [look.last, look.end], [wishes.hand, undefined])
     const echo = this.#echo
     await this.#eventually('the answers of the stream', () => [echo.got, echo.end], [echo.want, undefined])
     assert.equal(await this.backEnd.query('echoes'), echo.want.length)

@@ -23,7 +23,7 @@ globalThis.WebSocket = class extends WebSocket {
 
 const room = defineSession({
   ttlSeconds: 3600,
-  state: { banned: '', seatless: '', echoes: 0 },
+  state: { banned: '', seatless: '', echoes: 0, hands: {} },
   authorizeOpen: () => true,
   authorize: ({ user, state }) => user !== state.banned && 'call',
   onJoin(tx, { identity }) {
@@ -36,6 +36,9 @@ const room = defineSession({
     },
     whisper(tx, { user, n }) {
       tx.to(user).push('said', n)
+    },
+    deal(tx, { user, n }) {
+      tx.state.hands[user] = n
     },
     refuse(tx, user) {
       tx.state.seatless = user
@@ -55,7 +58,15 @@ const room = defineSession({
       end: (_, s) => s.close(),
     },
   },
-  queries: { here: view => view.members.map(member => member.identity), echoes: view => view.state.echoes },
+  queries: {
+    here: view => view.members.map(member => member.identity),
+    echoes: view => view.state.echoes,
+    // A negative hand makes it fail.
+    hand({ state, identity }) {
+      if (state.hands[identity] < 0) throw new AppError('hidden')
+      return state.hands[identity] ?? 0
+    },
+  },
 })
 
 const duel = defineSession({

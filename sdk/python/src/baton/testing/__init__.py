@@ -10,6 +10,6 @@ The kit starts `baton test-engine`. It finds the program `baton` by BATON_BIN, o
 
 from ._engine import EngineError
 from ._records import TestPush
-from ._session import TestCluster, TestSession, TestStream, TestTab
+from ._session import TestCluster, TestFollowed, TestSession, TestStream, TestTab
 
-__all__ = ["EngineError", "TestCluster", "TestPush", "TestSession", "TestStream", "TestTab"]
+__all__ = ["EngineError", "TestCluster", "TestFollowed", "TestPush", "TestSession", "TestStream", "TestTab"]

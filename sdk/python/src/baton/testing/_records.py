@@ -1,4 +1,4 @@
-"""What the engine has reported of sessions, tabs and streams."""
+"""What the engine has reported of sessions, tabs, streams and followed queries."""
 
 import base64
 from dataclasses import dataclass, field
@@ -55,12 +55,21 @@ class StreamRecord:
     error: BatonError | None = None
 
 
+@dataclass
+class FollowedRecord:
+    number: int
+    replies: list[Any] = field(default_factory=list)
+    has_ended: bool = False
+    error: BatonError | None = None
+
+
 class Records:
     def __init__(self) -> None:
         #: The sessions that have not ended, by id.
         self.sessions: dict[str, SessionRecord] = {}
         self._tabs: list[TabRecord] = []
         self._streams: list[StreamRecord] = []
+        self._followed: list[FollowedRecord] = []
 
     def session(self, id: str) -> SessionRecord:
         """Returns the record of a session, and adds it if it is missing."""
@@ -74,13 +83,28 @@ class Records:
         self._streams.append(StreamRecord(len(self._streams) + 1))
         return self._streams[-1]
 
+    def add_followed(self) -> FollowedRecord:
+        self._followed.append(FollowedRecord(len(self._followed) + 1))
+        return self._followed[-1]
+
     def apply(self, event: Message) -> None:
         if "tab" in event:
             self._apply_to_tab(self._tabs[event["tab"] - 1], event)
         elif "stream" in event:
             self._apply_to_stream(self._streams[event["stream"] - 1], event)
+        elif "followed" in event:
+            self._apply_to_followed(self._followed[event["followed"] - 1], event)
         else:
             self._apply_to_session(self.session(event["session"]), event)
+
+    def _apply_to_followed(self, followed: FollowedRecord, event: Message) -> None:
+        if event["type"] == "followed_ended":
+            followed.has_ended = True
+        elif "error" in event:
+            followed.error = error_from_body(event["error"])
+        else:
+            followed.error = None
+            followed.replies.append(event["value"])
 
     def _apply_to_stream(self, stream: StreamRecord, event: Message) -> None:
         if event["type"] == "stream_message":

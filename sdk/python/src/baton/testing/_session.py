@@ -1,4 +1,4 @@
-"""What a test does with clusters, sessions, tabs and streams."""
+"""What a test does with clusters, sessions, tabs, streams and followed queries."""
 
 import base64
 import builtins
@@ -15,7 +15,7 @@ from .._protocol import Message
 from .._session_type import Permission, SessionType, StreamType
 from .._state import to_state
 from ._driver import Driver
-from ._records import SessionRecord, StreamRecord, TabRecord, TestPush
+from ._records import FollowedRecord, SessionRecord, StreamRecord, TabRecord, TestPush
 
 S = TypeVar("S")
 I = TypeVar("I")
@@ -259,6 +259,38 @@ class TestTab(_Requests):
         record = self._driver.records.add_stream()
         id = await self._driver.request("open_stream", stream=record.number, name=name, input=input, **self._caller)
         return TestStream(self._driver, record, id)
+
+    async def follow(self, query: Function | str, input: object = None) -> "TestFollowed":
+        """Follows a query, and returns when its first reply or error has arrived."""
+        name = query if isinstance(query, str) else handler_of(query).name
+        input = dump_input(input, reveals=True)
+        record = self._driver.records.add_followed()
+        await self._driver.request("follow", followed=record.number, name=name, input=input, **self._caller)
+        return TestFollowed(self._driver, record)
+
+
+class TestFollowed:
+    """A query that a tab follows. After each step of the test it has the reply for the session's present state."""
+
+    __test__ = False
+
+    def __init__(self, driver: Driver, record: FollowedRecord) -> None:
+        self._driver = driver
+        self._record = record
+        #: The replies that have arrived, as a page gets them: dicts, lists and scalars. A test may empty the list.
+        self.replies = record.replies
+
+    @property
+    def error(self) -> BatonError | None:
+        """Why the latest run has failed, or why the query has ended. The next reply clears it."""
+        return self._record.error
+
+    @property
+    def ended(self) -> bool:
+        return self._record.has_ended
+
+    async def stop(self) -> None:
+        await self._driver.request("unfollow", followed=self._record.number)
 
 
 class TestStream:

@@ -1,0 +1,112 @@
+import { Attachment } from './attachment.js'
+import { toHex } from './bytes.js'
+import { BatonError, errorOf } from './errors.js'
+import type { Fields, Frame } from './frames.js'
+import type { Channel } from './socket.js'
+import { Pause } from './time.js'
+
+export type FollowedReply = Frame<'followedReply'>
+
+interface Query {
+  id: number
+  method: string
+  payload: Uint8Array
+  /** The channel on which the query was last followed. */
+  channel?: Channel
+  /** The last reply that has arrived. It replaces any that the loop has not read. */
+  latest?: FollowedReply
+  news: Pause
+}
+
+/** Carries all followed queries of a handle. It is a listener without pushes, so it does not make the page a member. */
+export class QueryFollower extends Attachment {
+  readonly #queries = new Map<number, Query>()
+  #lastId = 0
+
+  get isIdle(): boolean {
+    return this.#queries.size === 0
+  }
+
+  isWaiting(): boolean {
+    return !this.outlet || [...this.#queries.values()].some(query => !query.latest)
+  }
+
+  /**
+   * Yields each new outcome of a query, until the signal aborts. It throws the error that has ended the query or the
+   * attachment. `left` is called when the query is followed no longer.
+   */
+  async *follow(
+    method: string,
+    payload: Uint8Array,
+    signal: AbortSignal | undefined,
+    left: () => void,
+  ): AsyncGenerator<FollowedReply, void> {
+    const id = ++this.#lastId
+    const query: Query = { id, method, payload, news: new Pause() }
+    const leave = () => {
+      if (this.#queries.delete(id)) query.channel?.send('followAck', { id, leave: true })
+      query.news.wake()
+      left()
+    }
+    this.#queries.set(id, query)
+    this.served()
+    signal?.addEventListener('abort', leave)
+    try {
+      for (let yielded; !signal?.aborted;) {
+        const { latest } = query
+        this.access.tokens.login.check()
+        if (this.state.is === 'ended') throw this.state.error
+        if (latest?.last) throw errorOf(latest)
+        if (!latest || toHex(latest.hash) === yielded) {
+          await query.news.wait()
+          continue
+        }
+        yielded = toHex(latest.hash)
+        yield latest
+      }
+    } finally {
+      signal?.removeEventListener('abort', leave)
+      leave()
+    }
+  }
+
+  protected role(): Fields<'attach'> {
+    return { guest: true, listen: true }
+  }
+
+  // A query lasts as long as its channel, also through a move that is aborted.
+  protected served(): void {
+    const channel = this.unfrozen
+    if (!channel) return
+    if (!this.attached!.servesFollow) {
+      const message = "the session's owner runs release 0.3, which cannot follow a query: upgrade the nodes"
+      return this.end(new BatonError('wrong_version', message))
+    }
+    for (const query of this.#queries.values()) {
+      const { id, method, payload, latest } = query
+      if (query.channel !== channel) channel.send('follow', { id, method, payload, hash: latest?.hash })
+      query.channel = channel
+    }
+  }
+
+  protected receive(frame: Frame): void {
+    const query = frame.kind === 'followedReply' && this.#queries.get(frame.id)
+    if (!query) return
+    query.latest = frame
+    query.news.wake()
+    if (frame.last) this.#queries.delete(frame.id)
+    else query.channel!.send('followAck', { id: frame.id })
+  }
+
+  protected acknowledge(channel: Channel): void {
+    channel.send('pushAck', {})
+  }
+
+  protected resume(): void {}
+
+  protected restart(): void {}
+
+  protected ended(): void {
+    for (const query of this.#queries.values()) query.news.wake()
+  }
+}

@@ -1,0 +1,30 @@
+import type { BatonError } from '../client.js'
+import type { Driver } from './driver.js'
+import type { FollowedRecord } from './records.js'
+
+/** A query that a tab follows. After each step of the test it has the reply for the session's present state. */
+export class TestFollowed<Reply = any> {
+  /** The replies that have arrived. A test may empty the list. */
+  readonly replies: Reply[]
+  readonly #driver: Driver
+  readonly #record: FollowedRecord
+
+  constructor(driver: Driver, record: FollowedRecord) {
+    this.replies = record.replies as Reply[]
+    this.#driver = driver
+    this.#record = record
+  }
+
+  /** Why the latest run has failed, or why the query has ended. The next reply clears it. */
+  get error(): BatonError | undefined {
+    return this.#record.error
+  }
+
+  get ended(): boolean {
+    return this.#record.hasEnded
+  }
+
+  stop(): Promise<void> {
+    return this.#driver.request({ op: 'unfollow', followed: this.#record.number })
+  }
+}

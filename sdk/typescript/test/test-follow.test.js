@@ -1,0 +1,56 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { AppError, defineSession } from 'baton-sdk'
+import { testCluster, testSession } from 'baton-sdk/testing'
+
+const definition = {
+  ttlSeconds: 3600,
+  state: { hands: {} },
+  authorize: ({ user, state }) => state.hands[user] !== 'banned' && 'call',
+  calls: {
+    deal(tx, [user, hand]) {
+      tx.state.hands[user] = hand
+      if (hand === 'banned') tx.expel(user)
+    },
+  },
+  queries: {
+    look(view) {
+      if (view.state.hands[view.identity] === 'joker') throw new AppError('joker')
+      return view.state.hands[view.identity]
+    },
+    here: view => view.members.map(member => member.identity).sort(),
+  },
+}
+const table = defineSession(definition)
+
+test('a tab follows its own hand, through an error and a crash, until it is expelled', async () => {
+  const session = testSession(table)
+  const look = await (await session.login('ada')).follow('look')
+  await session.call('deal', ['ada', 'ace'])
+  await session.call('deal', ['bob', 'king'])
+  await session.call('deal', ['ada', 'joker'])
+  assert.deepEqual([look.replies, look.error.appCode, look.ended], [[null, 'ace'], 'joker', false])
+  await session.crash()
+  await session.call('deal', ['ada', 'two'])
+  assert.deepEqual([look.replies.at(-1), look.error], ['two', undefined])
+  await session.call('deal', ['ada', 'banned'])
+  assert.deepEqual([look.replies.at(-1), look.error.code, look.ended], ['two', 'permission_denied', true])
+})
+
+test('a tab follows the members, until it stops', async () => {
+  const session = testSession(table)
+  const here = await (await session.login('ada')).follow('here')
+  const bob = await session.login('bob')
+  await bob.leave()
+  await here.stop()
+  await session.login('cy')
+  assert.deepEqual([here.replies, here.error, here.ended], [[['ada'], ['ada', 'bob'], ['ada']], undefined, true])
+})
+
+test('a followed query runs again after a deploy', async () => {
+  const cluster = testCluster({ table })
+  const look = await (await cluster.open('table:1').login('ada')).follow('look')
+  await cluster.deploy({ table: defineSession({ ...definition, queries: { look: () => 'new' } }) })
+  await cluster.advance(2000)
+  assert.deepEqual(look.replies, [null, 'new'])
+})

@@ -1,0 +1,195 @@
+package application
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+)
+
+var (
+	lookAtHand = baton.Method[none, string]("look")
+	stare      = baton.Method[none, none]("stare")
+)
+
+// registerTable declares the type "table:". Each user's hand is the key with the user's name. The query stare never returns.
+func registerTable(mux *server.Mux) {
+	mux.HandleType("table:", server.SessionType{
+		TTL: time.Hour,
+		Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+			if hand, _ := v.Get(l.User); string(hand) == "banned" {
+				return 0, nil
+			}
+			return baton.PermitCall, nil
+		},
+	})
+	server.HandleRead(mux, lookAtHand, func(v *server.View, _ none) (string, error) {
+		hand, _ := v.Get(v.Identity().Name)
+		if string(hand) == "joker" {
+			return "", baton.AppError("joker", "")
+		}
+		return string(hand), nil
+	})
+	server.HandleRead(mux, stare, func(v *server.View, _ none) (none, error) {
+		<-v.Context().Done()
+		return none{}, nil
+	})
+	serveTalk(talkHooks{})(mux)
+}
+
+func (a *app) deal(table baton.Caller, user, hand string) {
+	a.t.Helper()
+	a.do(table, func(tx *server.Tx) error { return tx.Put(user, []byte(hand)) })
+}
+
+// onlooker records the elements of a loop over Follow, and its end.
+type onlooker struct {
+	a    *app
+	mu   sync.Mutex
+	seen []string
+}
+
+func (a *app) follow(s *batontest.Session, method string) *onlooker {
+	o := &onlooker{a: a}
+	go func() {
+		for hand, err := range baton.Method[none, string](method).Follow(a.t.Context(), s.Session, none{}) {
+			if err != nil {
+				hand = fmt.Sprint(baton.CodeOf(err))
+			}
+			o.add(hand)
+		}
+		o.add("end")
+	}()
+	return o
+}
+
+func (o *onlooker) add(element string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.seen = append(o.seen, element)
+}
+
+// want lets some time pass, and checks the elements since its last call.
+func (o *onlooker) want(elements ...any) {
+	o.a.t.Helper()
+	o.a.Advance(3 * time.Second)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !slices.EqualFunc(o.seen, elements, func(got string, want any) bool { return got == fmt.Sprint(want) }) {
+		o.a.t.Fatalf("the loop has got %q, want %q", o.seen, elements)
+	}
+	o.seen = nil
+}
+
+func (a *app) sitDown(user string, listen bool) *batontest.Session {
+	s, err := a.Login(user, "table:1", baton.JoinOptions{Listen: listen})
+	rig.Must(a.t, err)
+	return s
+}
+
+func TestFollowedQueryGoesOnThroughMovesAndCrashes(t *testing.T) {
+	for name, listen := range map[string]bool{"member": false, "listener": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, registerTable, func(t *testing.T, a *app) {
+				table := a.open("table:1")
+				a.deal(table, "bob", "ace")
+				bob := a.follow(a.sitDown("bob", listen), "look")
+				bob.want("ace")
+				a.deal(table, "cy", "king")
+				a.Move("table:1")
+				bob.want()
+				a.deal(table, "bob", "two")
+				bob.want("two")
+				a.CrashOwner("table:1")
+				a.deal(table, "bob", "three")
+				bob.want("three")
+				a.deal(table, "bob", "joker")
+				bob.want(baton.CodeApplicationError)
+				a.deal(table, "bob", "three")
+				bob.want("three")
+				rig.Must(t, table.Close(t.Context()))
+				bob.want(baton.CodeSessionClosed, "end")
+			})
+		})
+	}
+}
+
+func TestExpulsionEndsFollowedQueries(t *testing.T) {
+	run(t, registerTable, func(t *testing.T, a *app) {
+		table := a.open("table:1")
+		a.deal(table, "bob", "ace")
+		bob := a.sitDown("bob", false)
+		held, look := a.follow(bob, "stare"), a.follow(bob, "look")
+		look.want("ace")
+		before := time.Now()
+		a.Move("table:1")
+		if waited := time.Since(before); waited >= server.HandlerTimeoutDefault/2 {
+			t.Errorf("the move has waited for the held query for %v of virtual time", waited)
+		}
+		a.do(table, func(tx *server.Tx) error { return errors.Join(tx.Put("bob", []byte("banned")), tx.Expel("bob")) })
+		look.want(baton.CodePermissionDenied, "end")
+		held.want(baton.CodePermissionDenied, "end")
+	})
+}
+
+func TestOnlyAQueryCanBeFollowed(t *testing.T) {
+	run(t, registerTable, func(t *testing.T, a *app) {
+		table := a.open("table:1")
+		a.follow(table, "missing").want(baton.CodeUnknownMethod, "end")
+		a.follow(table, runAction.Name()).want(baton.CodeNotReadOnly, "end")
+		a.follow(table, "").want(baton.CodeBadRequest, "end")
+	})
+}
+
+func TestLeavingTheLoopFreesItsPlace(t *testing.T) {
+	run(t, registerTable, func(t *testing.T, a *app) {
+		table := a.open("table:1")
+		for range 100 {
+			ctx, cancel := context.WithCancel(t.Context())
+			var errs []error
+			for _, err := range lookAtHand.Follow(ctx, table.Session, none{}) {
+				errs = append(errs, err)
+				cancel()
+			}
+			cancel()
+			if len(errs) != 2 || errs[0] != nil || !errors.Is(errs[1], context.Canceled) {
+				t.Fatalf("the loop has got %v", errs)
+			}
+		}
+	})
+}
+
+func TestThousandCallsBesideFortyUnchangedQueriesAndABusyStream(t *testing.T) {
+	run(t, registerTable, func(t *testing.T, a *app) {
+		table := a.open("table:1")
+		a.deal(table, "ada", "ace")
+		var onlookers []*onlooker
+		for range 40 {
+			onlookers = append(onlookers, a.follow(table, "look"))
+		}
+		stream := openTalk(t, table, 0)
+		change := a.action(func(tx *server.Tx) error {
+			_, err := tx.Incr("calls", 1)
+			return err
+		})
+		for i := range 1000 {
+			rig.Must(t, stream.Send(t.Context(), fmt.Sprint(i)))
+			batontest.Call(table, runAction, change)
+			if echo, err := stream.Recv(t.Context()); err != nil || echo != fmt.Sprint(i) {
+				t.Fatalf("message %d has the echo %q, %v", i, echo, err)
+			}
+			time.Sleep(time.Millisecond) // so that the queries run in between
+		}
+		for _, o := range onlookers {
+			o.want("ace")
+		}
+	})
+}
