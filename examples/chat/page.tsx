@@ -61,6 +61,7 @@ function Chat({ id }: { id: string }) {
     <>
       <ChatList status={status} />
       <main data-status={status}>
+        {!chat.isLoaded && !error && <p>Loading…</p>}
         {chat.hasOlder && (
           <button name="older" onClick={chat.loadOlder}>
             Show older messages

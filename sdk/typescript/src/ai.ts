@@ -1,13 +1,15 @@
 // A chat for the AI SDK (ai-sdk.dev); see docs/guides/ai-sdk.md, and ai/DESIGN.md.
 import type { StopCondition, ToolSet } from 'ai'
+import { isWaiting } from './ai/calls.js'
 import type { Piece } from './ai/files.js'
 import { deferEnd, endAnswer, serveQueueUnlessWaiting } from './ai/session/answers.js'
+import { type AnswerEnd, type EndHook, Ends } from './ai/session/ends.js'
 import { addPiece, discardFiles } from './ai/session/files.js'
 import { queries } from './ai/session/queries.js'
 import { Requests, type UserRequest } from './ai/session/requests.js'
 import { type ChatTx, collections, state } from './ai/session/schema.js'
 import { planSweep, sweep } from './ai/session/sweep.js'
-import { append, save } from './ai/session/writes.js'
+import { append, save, saveUsage } from './ai/session/writes.js'
 import { type AnswerTask, type Respond, writeAnswer } from './ai/task/answer.js'
 import { errorTextOf } from './ai/task/failures.js'
 import type { Handler } from './define.js'
@@ -25,6 +27,7 @@ import {
   type View,
 } from './index.js'
 
+export type { AnswerEnd } from './ai/session/ends.js'
 export type { UserRequest } from './ai/session/requests.js'
 export type { Answer, ChatRequest, Turn } from './ai/task/answer.js'
 export { idempotencyKeyOf } from './ai/task/step-calls.js'
@@ -52,10 +55,13 @@ export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<
   migrate?: (tx: MigrationTx<NoInfer<C>>, from: number) => unknown
   calls?: Calls & Record<string, Handler<Tx<ChatState<NoInfer<S>>, NoInfer<C>>, any, any>>
   queries?: Queries & Record<string, Handler<View<ChatState<NoInfer<S>>, NoInfer<C>>, any, any>>
-  /** Runs for a message of your handlers that has had no effect. */
+  alarms?: Record<string, (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, input: any, alarm: { key: string }) => unknown>
+  /** Runs for an alarm of yours that has failed for good, and for a message of your handlers that has had no effect. */
   onFailure?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, failure: FailedWork) => unknown
   /** Runs in the transaction of each request of a user, after its changes. Throw an AppError to refuse the request. */
   onRequest?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, request: UserRequest) => unknown
+  /** Takes effect once whenever an answer stops running, in the transaction that ends it. If it throws, that transaction fails. */
+  onAnswerEnd?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, end: AnswerEnd) => unknown
 }
 
 /** The task's own time limit ends an attempt first, so that a step which is too slow is not paid again. */
@@ -78,7 +84,9 @@ function callsOf(requests: Requests) {
       await discardFiles(tx, ids)
       await sweep(tx)
     },
+    startAnswer: call(requests.startAnswer.bind(requests), { internal: true }),
     save: call(save, { internal: true }),
+    saveUsage: call(saveUsage, { internal: true }),
     append: call(append, { internal: true }),
   }
 }
@@ -113,6 +121,7 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
     timeoutMs = 600_000,
     ttlSeconds = 'never',
     onRequest,
+    onAnswerEnd,
     onFailure,
     ...own
   } = options as ChatOptions<any, any, any, any>
@@ -121,10 +130,14 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
   if (!(timeoutMs > 0 && timeoutMs <= 86_400_000))
     throw new RangeError('timeoutMs is a number of milliseconds, up to a day')
   const unknown = Object.keys(own).find(
-    key => !/^(authorize|authorizeOpen|state|stateVersion|onCreate|migrate|collections|calls|queries)$/.test(key),
+    key =>
+      !/^(authorize|authorizeOpen|state|stateVersion|onCreate|migrate|collections|calls|queries|alarms)$/.test(key),
   )
   if (unknown) throw new TypeError(`a chat has no option "${unknown}"`)
-  const calls = callsOf(new Requests(onRequest as any))
+  const endHook = onAnswerEnd as EndHook | undefined
+  const ends = new Ends(endHook)
+  const calls = callsOf(new Requests(onRequest as any, ends))
+  const alarms = { sweep: runSweep, answerEnd: (tx: ChatTx, end: AnswerEnd) => endHook?.(tx, end) }
   const answerOptions = { respond, stopWhen: [stopWhen ?? []].flat(), history, tools, timeoutMs }
 
   return defineSession({
@@ -137,37 +150,45 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
     authorizeOpen: own.authorizeOpen ?? (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`)),
     authorize: own.authorize ?? (({ user, opener }) => user === opener && 'close'),
     inputs: { answer: shape<string>() },
-    alarms: {
-      async sweep(tx: ChatTx) {
-        const waiting = tx.state.queue.length
-        await serveQueueUnlessWaiting(tx)
-        if (tx.state.queue.length < waiting) tx.push('changed')
-        await sweep(tx)
-      },
-    },
+    alarms: merge('alarm', alarms, own.alarms),
     tasks: {
       answer: task((t: AnswerTask, identity: string) => writeAnswer(t, identity, answerOptions), {
         timeoutMs: timeoutMs + timeoutMarginMs,
         async done(tx: ChatTx, { result, error }) {
           await endAnswer(tx, error ? errorTextOf(error) : result)
+          await ends.report(tx, outcomeOf(tx))
           await serveQueueUnlessWaiting(tx)
           tx.push('changed')
         },
       }),
     },
-    // A kept failure of the task would block all further answers. `done` fails if the chat is full.
-    onFailure(tx: ChatTx, failure: FailedWork) {
+    // A kept failure of the task would block all further answers. `done` fails if the chat is full, or if `onAnswerEnd` throws.
+    async onFailure(tx: ChatTx, failure: FailedWork) {
       if (failure.kind === 'task') {
         deferEnd(tx)
         tx.state.error = errorTextOf(failure.error)
+        await ends.reportLater(tx, 'failed')
         tx.push('changed')
-      } else if (failure.kind === 'message' && onFailure) {
+      } else if (onFailure && !(failure.kind === 'alarm' && Object.hasOwn(alarms, failure.name))) {
         return onFailure(tx as any, failure)
       } else {
         throw new Error(`${failure.name} has failed: ${failure.error.message}`)
       }
     },
   } as any) as any
+}
+
+async function runSweep(tx: ChatTx): Promise<void> {
+  const waiting = tx.state.queue.length
+  await serveQueueUnlessWaiting(tx)
+  if (tx.state.queue.length < waiting) tx.push('changed')
+  await sweep(tx)
+}
+
+/** Returns the outcome of an answer whose task has ended by itself. */
+function outcomeOf({ state }: ChatTx): AnswerEnd['outcome'] {
+  if (state.error !== null) return 'failed'
+  return state.openCalls.some(isWaiting) ? 'waiting' : 'finished'
 }
 
 function merge<T extends object>(noun: string, builtIn: T, own: object = {}): T {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createUIMessageStream, isStepCount, streamText, tool } from 'ai'
+import { createUIMessageStream, isStepCount, smoothStream, streamText, tool, ToolLoopAgent } from 'ai'
 import { AppError, call } from 'baton-sdk'
 import { defineChat, exportChat, importChat } from 'baton-sdk/ai'
-import { testSession } from 'baton-sdk/testing'
+import { testCluster, testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
 import { FairPool, promptBudget, smallPromptBytes } from '../dist/ai/task/budget.js'
 import { splitMessage, toPassiveURL, upload } from '../dist/ai/files.js'
@@ -232,7 +232,7 @@ test('stopWhen sees the steps and the usage before a crash, also if the app has 
       [await c.lines(), usages.at(-1)],
       [
         ['q', '|<look done>|<look done>'],
-        [7, 0],
+        [7, 7],
       ],
     )
   }
@@ -258,6 +258,165 @@ test('a part that an interrupted tool has written beside another is there once',
     (await c.messages())[1].parts.flatMap(part => part.data ?? []),
     [1, 2],
   )
+})
+
+/** Each returns the stream of a route that has a callback `onEnd`, or its like. */
+const routes = {
+  onEnd: (options, onEnd) => streamText(options).toUIMessageStream({ onEnd }),
+  onStepEnd: (options, onStepEnd) => streamText(options).toUIMessageStream({ onStepEnd }),
+  originalMessages: (options, onEnd, { messages }) =>
+    streamText(options).toUIMessageStream({ onEnd, originalMessages: messages }),
+  'onFinish of a wrapper': (options, onFinish) =>
+    createUIMessageStream({ onFinish, execute: ({ writer }) => writer.merge(streamText(options).toUIMessageStream()) }),
+  'onEnd within a wrapper': (options, onEnd) =>
+    createUIMessageStream({ execute: ({ writer }) => writer.merge(streamText(options).toUIMessageStream({ onEnd })) }),
+  'an agent': async ({ model, tools, ...turn }, onEnd) =>
+    (await new ToolLoopAgent({ model, tools }).stream(turn)).toUIMessageStream({ onEnd }),
+}
+
+/** Crashes a route while two tools run. One of them then fails. It resolves to the chat, and the messages that the callback has got. */
+async function crashInTools(route, own) {
+  const c = startChat()
+  const stop = barrier()
+  const ends = []
+  c.execute = async ({ fails }) => {
+    if (c.runs.length === 2) return stop()
+    if (c.runs.length === 1) return stop.released
+    return fails ? Promise.reject(new Error('private')) : sleep(5, 'done')
+  }
+  c.respond = (options, request) => route({ ...options, ...own }, end => void ends.push(end.responseMessage), request)
+  await c.send('q', [[{ tool: 'look' }, { tool: 'look', input: { fails: true } }], ['b']])
+  await stop.reached
+  await c.crash()
+  assert.deepEqual([c.session.state.error, c.prompts.length, c.keys.slice(2)], [null, 2, c.keys.slice(0, 2)])
+  return { c, ends }
+}
+
+test('a route with onEnd survives a crash in a tool', async t => {
+  for (const [name, route] of Object.entries(routes)) {
+    await t.test(name, async () => {
+      const { c, ends } = await crashInTools(route)
+      assert.deepEqual(await c.lines(), ['q', '|<look done><look output-error>|b'])
+      assert.match(summarize(ends).at(-1), /<look done><look output-error>\|b$/)
+    })
+    await t.test(`${name}, with a transform of its own`, async () => {
+      const { c } = await crashInTools(route, { experimental_transform: smoothStream({ delayInMs: null }) })
+      assert.deepEqual(await c.lines(), ['q', '|<look done><look output-error>|b'])
+    })
+  }
+})
+
+test('if a route hides the results of resumed tools, the model learns that they may have taken effect', async () => {
+  const { c } = await crashInTools(routes.onEnd, { experimental_transform: [], onToolExecutionEnd() {} })
+  assert.match(c.prompts.at(-1).at(-1), /^The tool was interrupted.*The tool was interrupted/)
+})
+
+/** Starts a chat whose state lists the outcome and the input tokens of each end. A step has 7. */
+function startMeteredChat(check = () => {}) {
+  const c = startChat({
+    state: { ends: [] },
+    onAnswerEnd(tx, end) {
+      check(end)
+      tx.state.ends.push(`${end.outcome} ${end.usage.inputTokens}`)
+    },
+  })
+  return Object.assign(c, { ends: () => c.session.state.ends })
+}
+
+test('onAnswerEnd has the usage of an answer that finishes, waits, fails or meets a crash', async () => {
+  const seen = []
+  const c = startMeteredChat(end => seen.push(end))
+  await c.turn('p', [[{ tool: 'look' }], [{ tool: 'pay' }]], {})
+  const [, { id }] = await c.messages()
+  c.steps.push(['P'])
+  await c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call2', approved: true }] })
+  await c.session.runTasks()
+  await c.turn('q', [[{ tool: 'look' }], [() => Promise.reject(new AppError('no_model', 'Choose a model.'))]])
+  const stop = barrier()
+  c.execute = () => (c.runs.length === 4 ? stop() : 'done')
+  await c.send('r', [[{ tool: 'look' }], ['R']])
+  await stop.reached
+  await c.crash()
+  await c.session.call('stop')
+  assert.deepEqual(c.ends(), ['waiting 14', 'finished 7', 'failed 7', 'finished 14'])
+  assert.deepEqual([seen[0].id, seen[1].id, seen[2].error], [id, id, 'Choose a model.'])
+})
+
+test('onAnswerEnd runs once, however a user ends an answer', async t => {
+  const requests = {
+    stop: () => ['stop'],
+    'stop in a full chat': () => ['stop', { isFull: true }],
+    edit: () => ['submit', { message: message('r'), replaces: 'q', last: 2, needsAnswer: false }],
+    regenerate: id => ['regenerate', { id, last: 2 }],
+    remove: id => ['remove', { ids: [id] }],
+    clear: () => ['clear'],
+  }
+  for (const [name, request] of Object.entries(requests)) {
+    await t.test(name, async () => {
+      const c = startMeteredChat()
+      c.execute = barrier()
+      await c.send('q', [[{ tool: 'look' }], ['b']])
+      await c.execute.reached
+      await c.session.call(...request((await c.messages())[1].id))
+      await c.answered
+      await c.session.advance(1)
+      assert.deepEqual(c.ends(), name === 'regenerate' ? ['stopped 7', 'finished 7'] : ['stopped 7'])
+    })
+  }
+})
+
+test('an onAnswerEnd that keeps failing neither blocks its chat nor loses the usage', async () => {
+  let isBroken = true
+  const c = startMeteredChat(() => assert.ok(!isBroken, 'a bug'))
+  await c.turn('p', [['P']])
+  await assert.rejects(c.session.advance(600_000), /a bug/)
+  isBroken = false
+  await c.turn('q', [['Q']])
+  await c.session.retryFailures()
+  assert.deepEqual(c.ends(), ['finished 7', 'failed 7'])
+})
+
+test('a back end and an alarm start answers, which wait for an approval', async () => {
+  const c = startChat(
+    {
+      calls: { plan: (tx, text) => tx.setAlarm('remind', { afterMs: 1000, input: text }) },
+      alarms: { remind: (tx, text) => tx.send(tx.session).startAnswer({ text, metadata: 'alarm' }) },
+      onRequest: (_, { type }) => assert.equal(type, 'respond'),
+    },
+    chat => testCluster({ chat }).open('chat:ada:1', { identity: 'ada' }),
+  )
+  await assert.rejects((await c.session.login('ada')).call('startAnswer', {}), { code: 'permission_denied' })
+  await assert.rejects(c.session.call('startAnswer', { text: 7 }), { code: 'bad_payload' })
+  c.steps.push([{ tool: 'pay' }], ['P'], ['Q'], ['more'])
+  await c.session.call('startAnswer', { text: 'p', body: 'brief', identity: 'bob' })
+  await assert.rejects(c.session.call('startAnswer'), { appCode: 'answer_running' })
+  await c.session.runTasks()
+  await assert.rejects(c.session.call('startAnswer'), { appCode: 'answer_waiting' })
+  await c.session.call('plan', 'q')
+  await c.session.advance(1000)
+  const [, { id }] = await c.messages()
+  await c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call1', approved: true }] })
+  await c.session.runTasks()
+  await c.session.call('startAnswer')
+  await c.session.runTasks()
+  assert.deepEqual(await c.lines(), ['p', '|<pay done>|P', 'q', '|Q', '|more'])
+  assert.deepEqual(
+    [c.requests[0].identity, c.requests[0].body, (await c.messages())[2].metadata],
+    ['bob', 'brief', 'alarm'],
+  )
+})
+
+test("a chat's onFailure gets the app's alarms", async () => {
+  const c = startChat({
+    state: { failed: '' },
+    calls: { plan: tx => tx.setAlarm('remind', { afterMs: 0 }) },
+    alarms: { remind: () => assert.fail('a bug') },
+    onFailure: (tx, { name }) => void (tx.state.failed = name),
+  })
+  await c.session.call('plan')
+  await c.session.advance(600_000)
+  assert.equal(c.session.state.failed, 'remind')
+  assert.throws(() => defineChat(streamText, { alarms: { sweep() {} } }), /rename yours/)
 })
 
 test('only a broken response is asked for again, and only so often', async t => {

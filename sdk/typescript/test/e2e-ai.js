@@ -4,6 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
+import { streamText } from 'ai'
 import { serve } from 'baton-sdk'
 import { BatonChat } from 'baton-sdk/ai/react'
 import { backEnd as connectBackEnd } from 'baton-sdk/backend'
@@ -204,10 +205,20 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await show([stale], 'ready', 'p', '|P')
     leave()
     await ask(tab, 'q', ['Q'])
-    for (const messages of [[], tab.messages.slice(1), tab.messages.map(message => ({ ...message, metadata: 1 }))])
+    const forged = [...tab.messages, { ...tab.lastMessage, id: 'forged' }]
+    for (const messages of [forged, tab.messages.slice(2), tab.messages.map(message => ({ ...message, metadata: 1 }))])
       assert.throws(() => {
         tab.messages = messages
       }, /removeMessages/)
+    tab.clearError()
+    tab.messages = []
+    await show([tab], 'error', 'p', '|P', 'q', '|Q')
+    stale.messages = stale.messages.slice(0, 1)
+    await show([stale], 'error', 'p', '|P')
+    assert.equal(stale.error.appCode, 'chat_changed')
+    stale.messages = []
+    await stale.sendMessage({ text: 'r' })
+    assert.deepEqual([stale.error.appCode, summarize(stale.messages)], ['chat_changed', ['p', '|P', 'r']])
     await assert.rejects(stale.clear(), { appCode: 'chat_changed' })
     await stale.regenerate()
     assert.equal(stale.error.appCode, 'chat_changed')
@@ -215,6 +226,72 @@ export async function checkChats(t, nodes, baton, logBytes) {
     assert.deepEqual([stale.error.appCode, summarize(stale.messages)], ['chat_changed', ['p', '|P', 'r']])
     await tab.removeMessages([tab.messages[1].id])
     await show([tab, openTab(t, 'stale')], 'ready', 'p', 'q', '|Q')
+  })
+
+  await t.test(
+    'a page edits, asks again, skips an approval and deletes with setMessages, as assistant-ui does',
+    async t => {
+      const tabs = [openTab(t, 'library'), openTab(t, 'library')]
+      const [tab] = tabs
+      const keep = count => void (tab.messages = tab.messages.slice(0, count))
+      await ask(tab, 'p', ['P'])
+      await ask(tab, 'q', ['Q'])
+      keep(2)
+      await ask(tab, 'r', ['R'])
+      await show(tabs, 'ready', 'p', '|P', 'r', '|R')
+
+      // The chat refuses an edit, and the user edits that message again.
+      keep(2)
+      await tab.sendMessage({ text: 'bad', files: [{ type: 'file', mediaType: 'image/png', url: '/cat.png' }] })
+      await show(tabs.slice(1), 'ready', 'p', '|P', 'r', '|R')
+      keep(2)
+      await ask(tab, 's', ['S'])
+      await show(tabs, 'ready', 'p', '|P', 's', '|S')
+
+      keep(2)
+      script.steps.push(['again'], [{ tool: 'pay' }])
+      await tab.regenerate()
+      await show(tabs, 'ready', 'p', '|again')
+      tab.messages = [{ ...tab.messages[0], parts: [{ type: 'text', text: 't' }] }]
+      await tab.regenerate()
+      await show(tabs, 'ready', 't', '|<pay approval-requested>')
+
+      const cancel = part =>
+        part.approval ? { ...part, approval: undefined, state: 'output-error', errorText: 'no' } : part
+      tab.messages = tab.messages.map(message => ({ ...message, parts: message.parts.map(cancel) }))
+      await ask(tab, 'u', ['U'])
+      await show(tabs, 'ready', 't', '|<pay output-error>', 'u', '|U')
+      tab.messages = tab.messages.toSpliced(1, 1)
+      await show(tabs, 'ready', 't', 'u', '|U')
+      keep(2)
+      await show(tabs, 'ready', 't', 'u')
+
+      script.respond = barrier()
+      t.after(() => (script.respond = streamText))
+      void ask(tab, 'v')
+      await show(tabs, 'submitted', 't', 'u', 'v', '')
+      await tab.stop()
+      keep(2)
+      await show(tabs, 'ready', 't', 'u', 'v', '')
+    },
+  )
+
+  await t.test('a page can tell a chat that has not loaded from an empty one', async t => {
+    await ask(openTab(t, 'loaded'), 'p', ['P'])
+    for (const [id, length] of [
+      ['loaded', 2],
+      ['empty', 0],
+    ]) {
+      const tab = openTab(t, id)
+      const renders = []
+      tab['~registerMessagesCallback'](() => renders.push([tab.isLoaded, tab.messages.length]))
+      assert.equal(tab.isLoaded, false)
+      await until(() => tab.isLoaded)
+      assert.deepEqual(renders, [[true, length]])
+    }
+    const stranger = openTab(t, 'loaded', 'eve')
+    await show([stranger], 'error')
+    assert.equal(stranger.isLoaded, false)
   })
 
   await t.test("a page's requests take effect in their order, also if it awaits none", async t => {

@@ -31,6 +31,9 @@ export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
     this.errorOf = controller.errorOf
   }
 
+  get isLoaded(): boolean {
+    return this.#controller.isLoaded
+  }
   get hasOlder(): boolean {
     return this.#controller.hasOlder
   }

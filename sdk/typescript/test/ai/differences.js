@@ -11,7 +11,7 @@
 //   4. A stop, an error or a new message gives each open tool call an error as its result.
 //   5. Two calls with one id in one step are two parts. A page's result goes only to the open call with its id.
 //   6. A message during an answer is queued.
-//   7. `setMessages` cannot change stored messages. The scripts call `removeMessages` and `clear` instead.
+//   7. `setMessages` cannot change answers, and alone removes only one message. The scripts call `removeMessages` and `clear` instead.
 //   8. The URL of a file that a browser could run has the type application/octet-stream.
 //   9. A page sends each approval and result at once, without `sendAutomaticallyWhen`.
 //  10. An answer that the `timeout` of `streamText` has ended has an error.

@@ -12,6 +12,7 @@ export const faults = {
   ],
   'an interrupted step stays': ['task/answer.js', "to === undefined ? [] : [{ type: 'reset-step', to }]", '[]'],
   "the result of a provider's tool is taken back": ['task/resume.js', 'if (step.some(isOutput))', 'if (false)'],
+  'onEnd gets results without their calls': ['task/prompt.js', "part.type === 'start'", 'false'],
   'half an answer counts as whole': ['task/pass.js', "chunk.finishReason === 'interrupted'", 'false'],
 }
 

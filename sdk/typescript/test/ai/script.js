@@ -67,6 +67,7 @@ function drawPlan(next, pick, n) {
     steps: Array.from({ length: count }, (_, i) => drawStep(i === count - 1)),
     hasPrelude: next() < 0.5,
     throws: next() < 0.08,
+    onEndIn: pick('nothing', 'wrapper', 'wrapper', 'result', 'result'),
   }
 }
 
@@ -114,14 +115,16 @@ export class Player {
     this.#effect(toolCallId, crypto.randomUUID())
   }
 
-  /** Is the function of the app. */
-  respond(turn, point) {
+  /** Is the function of the app. Without Baton, a route with `onEnd` needs `originalMessages` to go on after an approval. */
+  respond(turn, point, originalMessages) {
     const plan = this.#planOf(turn.messages)
     if (plan.throws) {
       this.modelRequests++ // it may have paid for something
       throw new Error('private')
     }
+    const onEndIn = place => plan.onEndIn === place && { onEnd() {}, originalMessages }
     return createUIMessageStream({
+      ...onEndIn('wrapper'),
       execute: ({ writer }) => {
         if (plan.hasPrelude) writer.write({ type: 'data-source', data: 'handbook' })
         if (plan.hasPrelude) writer.write({ type: 'data-notice', data: 'transient secret', transient: true })
@@ -145,6 +148,7 @@ export class Player {
         const result = streamText({ ...turn, model, tools, toolApproval: { pay: 'user-approval' }, onError() {} })
         writer.merge(
           result.toUIMessageStream({
+            ...onEndIn('result'),
             messageMetadata: ({ part }) =>
               part.type === 'finish' || part.type === 'start' ? { model: 'mock' } : undefined,
           }),

@@ -100,7 +100,11 @@ export class PlainSide extends Side {
       if (messages.at(-1).role === 'user') this.chat.pendingApprovalMessageId = undefined // see differences.js
       if (messages.at(-1).role === 'user' && this.refuses(messages.at(-1)))
         return new Response('no credit', { status: 402 })
-      const stream = this.player.respond({ messages: await convertToModelMessages(messages), stopWhen }, point)
+      const stream = this.player.respond(
+        { messages: await convertToModelMessages(messages), stopWhen },
+        point,
+        messages,
+      )
       // Only an answer that goes on keeps its id.
       const messageId = messages.at(-1).role === 'assistant' ? messages.at(-1).id : crypto.randomUUID()
       const withId = new TransformStream({

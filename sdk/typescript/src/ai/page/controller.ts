@@ -4,7 +4,6 @@ import {
   type ChatState,
   type ChatStatus,
   convertFileListToFileUIParts,
-  isDeepEqualData,
   type UIMessage,
 } from 'ai'
 import type { Client } from '../../client.js'
@@ -12,7 +11,9 @@ import type { OpenCall, ToolResponse } from '../calls.js'
 import { throughJSON } from '../chunks.js'
 import { fullCodes, toPassiveURL } from '../files.js'
 import type { Schemas } from '../fold.js'
+import type { Seen } from '../session/requests.js'
 import { Callbacks, type Listeners } from './callbacks.js'
+import { findChange, isEquivalent, isStoppedQuestion } from './changes.js'
 import { FileCache } from './file-cache.js'
 import { Follower } from './follower.js'
 import { hasCode, isAway, Link, Serial, sleep } from './link.js'
@@ -34,6 +35,11 @@ export interface StockChat {
 }
 
 type Methods = Pick<AbstractChat<UIMessage>, 'sendMessage' | 'regenerate' | 'addToolOutput' | 'addToolApprovalResponse'>
+
+/** The end of the chat from the message with the number `replaces` on, and what the page had seen when it left that end out. */
+interface Cut extends Seen {
+  replaces: number
+}
 
 const retryMs = 1000
 
@@ -61,12 +67,17 @@ export class ChatController<M extends UIMessage = UIMessage> {
   readonly #unsettled = new Set<Promise<unknown>>()
   /** The requests for an answer that are under way, beside messages. Each hides the stored messages with these numbers. */
   #asking: { hidesFrom: number; last: number }[] = []
+  /** The end that `setMessages` has just left out. A request that follows at once replaces it. */
+  #omission: { cut: Cut; messages: UIMessage[] } | undefined
+  /** The ids of the messages that `setMessages` has left out, while their removal is under way. */
+  readonly #removing = new Set<string>()
   #stops = 0
   #isResponding = false
   #error: Error | undefined
   /** What the chat was last given. Some frameworks wrap it in proxies. */
   #lastMessages: UIMessage[] = []
   #lastQueue: UIMessage[] = []
+  #wasLoaded = false
   #stored: { key: string; error: Error | undefined } | undefined
 
   constructor(chat: StockChat, client: Pick<Client, 'session'>, options: ChatControllerOptions<M> = {}) {
@@ -91,6 +102,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
       error ? this.#fail(error) : this.#update(),
     )
     this.#takeOver(chat)
+  }
+
+  /** Reports whether the page has the latest messages, or knows that there are none. It stays false while no node responds. */
+  get isLoaded(): boolean {
+    return this.#mirror.isLoaded
   }
 
   /** Reports whether `loadOlder` would add messages. */
@@ -220,8 +236,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const { messageId, text, files, ...rest } = input as Record<string, any>
     const isShort = 'text' in input || 'files' in input
     const stops = this.#stops
+    const cut = this.#omission?.cut
+    this.#omission = undefined
     const fileParts = files == null || Array.isArray(files) ? (files ?? []) : await convertFileListToFileUIParts(files)
-    if (stops !== this.#stops) return
+    if (stops !== this.#stops) return this.#update()
     const fields = isShort
       ? { metadata: rest.metadata, parts: [...fileParts, ...(text == null ? [] : [{ type: 'text', text }])] }
       : rest
@@ -233,6 +251,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     if (messageId != null && this.#unsettled.size > 0) await this.#settled()
     const item: Unsent = { message, body, ...this.#mirror.seen, state: 'held' }
     if (messageId != null) this.#prepareEdit(item)
+    else Object.assign(item, cut)
     this.#outbox.items.push(item)
     return this.#send(item)
   }
@@ -281,6 +300,12 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
   readonly #regenerate: Methods['regenerate'] = async ({ messageId, ...options } = {}) => {
     const body = bodyOf(options)
+    if (this.#omission) {
+      // A new answer to the last message that is left replaces the omitted ones, too.
+      messageId ??= this.#lastMessages.at(-1)?.id
+      if (messageId == null) throw new RangeError('the chat has no message to answer')
+      this.#omission = undefined
+    }
     if (this.#unsettled.size > 0) await this.#settled()
     const unsent = this.#outbox.items.findLast(
       item => !item.isForQueue && (messageId ?? item.message.id) === item.message.id,
@@ -299,6 +324,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
   /** Is `sendMessage()` without a message. Programs also call that after a response, which is on its way by then. */
   async #goOn(body: unknown): Promise<void> {
+    if (this.#omission && this.#lastMessages.at(-1)?.role === 'user') return this.#regenerate({ body: body as object })
+    if (!this.#settleOmission()) return
     if (this.#unsettled.size > 0) await this.#settled()
     const { last } = this.#mirror
     if (this.#isBusy || this.#responses.next) return this.#untilAnswered(last?.entry.number)
@@ -428,31 +455,81 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#update()
   }
 
-  /** Is `setMessages`. It takes changes of the messages that the chat does not have, and throws a TypeError for any other. */
+  /** Is `setMessages`; see ../DESIGN.md. It throws a TypeError for a change that a page may not make. */
   #setMessages(messages: readonly UIMessage[]): void {
-    const stored = this.#storedMessages()
-    const isSame = (message: UIMessage | undefined, other: UIMessage) =>
-      message?.id === other.id &&
-      (this.#shown.has(message) || isDeepEqualData(throughJSON(message), throughJSON(other)))
-    const added = messages.slice(stored.length)
-    if (!stored.every((message, i) => isSame(messages[i], message)) || added.some(message => message.role !== 'user')) {
-      throw new TypeError(
-        'setMessages cannot change a stored chat: call clear or removeMessages of the Baton chat, edit with sendMessage({ messageId }), or import messages in your back end',
-      )
+    this.#omission = undefined
+    const isUnchanged = (message: UIMessage, original: UIMessage) =>
+      this.#shown.has(message) ||
+      isEquivalent(message, this.#lastMessages.find(({ id }) => id === original.id) ?? original)
+    const change = findChange(this.#storedMessages(), messages, isUnchanged)
+    if (!change) {
+      const error = cannotSetMessages()
+      this.#fail(error) // libraries drop the exception
+      throw error
     }
-    const held = this.#outbox.items.filter(item => item.state === 'held')
-    this.#outbox.discard(held.filter(item => !added.some(({ id }) => id === item.message.id)))
-    this.#outbox.drop(held)
-    for (const message of added.filter(({ id }) => !this.#outbox.items.some(item => item.message.id === id))) {
-      this.#outbox.items.push({
+    const { omitted, isCut, added } = change
+    const cut = isCut ? this.#cutFrom(omitted[0]!) : this.#heldCut()
+    const [first] = this.#hold(added)
+    if (cut && first) {
+      Object.assign(first, cut)
+    } else if (cut) {
+      this.#omission = { cut, messages: isCut ? omitted : [] }
+      setTimeout(() => this.#settleOmission())
+    }
+    if (!isCut) this.#removeOmitted(omitted, this.#mirror.seen)
+    this.#update()
+  }
+
+  #cutFrom({ id }: UIMessage): Cut {
+    const { entry } = this.#mirror.transcripts.findLast(({ entry }) => entry.id === id)!
+    return { ...this.#mirror.seen, replaces: entry.number }
+  }
+
+  /** Returns what an edit that the chat has refused was to replace. */
+  #heldCut(): Cut | undefined {
+    const edit = this.#outbox.items.find(item => item.state === 'held' && item.replaces !== undefined)
+    return edit && { last: edit.last, seen: edit.seen, replaces: edit.replaces! }
+  }
+
+  /** Replaces the messages that go with the next request, and returns the new ones. It skips those that are being sent. */
+  #hold(messages: readonly UIMessage[]): Unsent[] {
+    const outbox = this.#outbox
+    const former = outbox.items.filter(item => item.state === 'held')
+    outbox.discard(former.filter(item => !messages.some(({ id }) => id === item.message.id)))
+    outbox.drop(former)
+    const held = messages
+      .filter(({ id }) => !outbox.items.some(item => item.message.id === id))
+      .map((message): Unsent => ({
         body: undefined,
         ...this.#mirror.seen,
         state: 'held',
-        ...held.find(item => item.message.id === message.id),
+        ...former.find(item => item.message.id === message.id),
         message: throughJSON(message),
-      })
-    }
+        replaces: undefined,
+      }))
+    outbox.items.push(...held)
+    return held
+  }
+
+  /** Removes an omitted end that no request has replaced. If that end has several messages, it shows them again, and reports false. */
+  #settleOmission(): boolean {
+    if (!this.#omission) return true
+    const { cut, messages } = this.#omission
+    this.#omission = undefined
+    if (messages.length <= 1) this.#removeOmitted(messages, cut)
+    else if (!isStoppedQuestion(messages)) this.#fail(cannotSetMessages())
     this.#update()
+    return messages.length <= 1
+  }
+
+  #removeOmitted(messages: readonly UIMessage[], { last, seen }: Seen): void {
+    const ids = messages.map(message => message.id)
+    if (ids.length === 0) return
+    for (const id of ids) this.#removing.add(id)
+    this.#request(
+      () => this.#link.session.call('remove', { ids, last, seen }),
+      () => ids.forEach(id => this.#removing.delete(id)),
+    ).catch(error => this.#fail(error))
   }
 
   /** The last answer is being written, or the page is about to let it go on. */
@@ -469,13 +546,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
   }
 
   #storedMessages(): UIMessage[] {
-    const cuts = [
-      ...this.#asking,
-      ...this.#outbox.items.map(({ replaces = Infinity, last }) => ({ hidesFrom: replaces, last })),
-    ]
+    const edits = this.#omission ? [...this.#outbox.items, this.#omission.cut] : this.#outbox.items
+    const cuts = [...this.#asking, ...edits.map(({ replaces = Infinity, last }) => ({ hidesFrom: replaces, last }))]
     const isHidden = (number: number) => cuts.some(cut => cut.hidesFrom <= number && number <= cut.last)
     return this.#mirror.transcripts
-      .filter(({ entry }) => !isHidden(entry.number))
+      .filter(({ entry }) => !isHidden(entry.number) && !this.#removing.has(entry.id))
       .map(transcript => this.#responses.show(transcript))
   }
 
@@ -520,7 +595,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const error = this.#error ?? this.#storedError()
     const status = error ? 'error' : this.#status()
     for (const message of stored) this.#shown.add(message)
-    if (!areSame(messages, this.#lastMessages)) state.messages = this.#lastMessages = messages
+    // A framework renders again only if the chat's own state changes, so `isLoaded` comes with a new list.
+    const hasChanged = !areSame(messages, this.#lastMessages) || this.isLoaded !== this.#wasLoaded
+    this.#wasLoaded = this.isLoaded
+    if (hasChanged) state.messages = this.#lastMessages = messages
     if (!areSame(this.queue, this.#lastQueue)) state.experimental_queuedMessages = this.#lastQueue = this.queue
     if (state.error !== error) state.error = error
     if (state.status !== status) state.status = status
@@ -537,6 +615,12 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
 const areSame = (a: readonly unknown[], b: readonly unknown[]) =>
   a.length === b.length && a.every((item, i) => item === b[i])
+
+function cannotSetMessages(): TypeError {
+  return new TypeError(
+    'setMessages can only remove one stored message, or leave out the last ones just before sendMessage or regenerate: call clear or removeMessages of the Baton chat, or import messages in your back end',
+  )
+}
 
 function bodyOf(options: ChatRequestOptions | undefined): unknown {
   if (options?.headers)

@@ -45,6 +45,9 @@ export class Mirror {
   get seen(): Seen {
     return { last: this.last?.entry.number ?? 0, seen: this.last?.length }
   }
+  get isLoaded(): boolean {
+    return this.#isLoaded
+  }
   get hasOlder(): boolean {
     return (this.transcripts[0]?.entry.prev ?? 0) > 0
   }

@@ -75,6 +75,7 @@ export class Outbox {
 
   async #submit(item: Unsent, needsAnswer: boolean, signal: AbortSignal): Promise<number> {
     const last = item.replaces === undefined ? undefined : item.last
+    const replaces = this.mirror.transcripts.find(({ entry }) => entry.number === item.replaces)?.entry.id
     for (let tries = 1; ; tries++) {
       const { item: message, files } = splitMessage(item.message, this.files.find)
       await this.files.store(files, signal)
@@ -86,6 +87,7 @@ export class Outbox {
           body: item.body,
           last,
           seen: item.seen,
+          replaces,
           needsAnswer,
           waits: item.isForQueue,
         })

@@ -49,10 +49,6 @@ export async function endAnswer(tx: ChatTx, error: string | null): Promise<void>
   tx.state.error = error
 }
 
-export async function stopAnswer(tx: ChatTx): Promise<void> {
-  if (tx.cancelTask('answer')) await cutAnswer(tx, { type: 'finish', isAbort: true })
-}
-
 /** Notes that the last answer has ended, without adding to the history, which may have no room. */
 export function deferEnd({ state }: ChatTx): void {
   state.unstoredEndAt = `${state.last}:${state.length}`
@@ -67,7 +63,7 @@ export async function storeDeferredEnd(tx: ChatTx): Promise<void> {
 }
 
 /** Keeps what the task has emitted and not saved. No call stays open, because a page could give any result to those of the app's tools. */
-async function cutAnswer(tx: ChatTx, finish: Chunk): Promise<void> {
+export async function cutAnswer(tx: ChatTx, finish: Chunk): Promise<void> {
   await addChunks(tx, await readTail(tx.output('answer'), tx.state.length))
   await addChunks(tx, [...abandon(tx.state.openCalls), finish])
 }

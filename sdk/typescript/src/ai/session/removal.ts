@@ -20,10 +20,9 @@ export async function findEntry(tx: ChatTx, id: string): Promise<Entry | undefin
   for await (const entry of searchBack(tx)) if (entry.id === id) return entry
 }
 
-/** Removes a message and all later ones. A running answer ends. */
+/** Removes a message and all later ones. No answer may be running. */
 export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
   const { state } = tx
-  tx.cancelTask('answer')
   await noteRemoval(tx, first, state.last)
   state.last = first.prev
   state.length = 0 // the call `continue` learns the length from its page
@@ -37,7 +36,7 @@ export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
   await changeEntry(tx, state.last, { error: undefined })
 }
 
-/** Removes the messages with these ids, and leaves all others. It ignores an id that the chat does not have. */
+/** Removes the messages with these ids, and leaves all others. It ignores unknown ids. None may be that of a running answer. */
 export async function removeMessages(tx: ChatTx, ids: ReadonlySet<string>): Promise<void> {
   const missing = new Set(ids)
   let successor: Entry | undefined
@@ -65,9 +64,11 @@ async function noteRemoval(tx: ChatTx, first: Entry, to: number): Promise<void> 
   state.removals++
 }
 
-/** Removes all messages, files and the queue at once. The numbers of messages go on, because pages know messages by them. */
+/**
+ * Removes all messages, files and the queue at once. No answer may be running. The numbers of messages go on, because pages know
+ * messages by them.
+ */
 export async function removeAll(tx: ChatTx): Promise<void> {
-  tx.cancelTask('answer')
   tx.cancelAlarm('sweep')
   tx.messages.trim(await tx.messages.last())
   for (const items of [tx.content, tx.queued, tx.fileRecords, tx.filePieces, tx.looseFiles]) items.clear()

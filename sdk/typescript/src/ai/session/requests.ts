@@ -1,5 +1,5 @@
-// The calls that pages make. Each returns the number of the last message.
-import { isDeepEqualData, safeValidateUIMessages, type UIMessage } from 'ai'
+// The calls that pages make, and the one with which the app starts an answer. Each returns the number of the last message.
+import { generateId, isDeepEqualData, safeValidateUIMessages, type UIMessage } from 'ai'
 import { AppError } from '../../index.js'
 import { chunkForResponse, isWaiting, type ToolResponse } from '../calls.js'
 import type { Chunk, Entry } from '../chunks.js'
@@ -8,13 +8,14 @@ import {
   abandonCalls,
   accept,
   addAnswer,
+  cutAnswer,
   deferEnd,
   resumeAnswer,
   serveQueue,
   serveQueueUnlessWaiting,
-  stopAnswer,
   storeDeferredEnd,
 } from './answers.js'
+import type { Ends } from './ends.js'
 import { checkFileRefs } from './files.js'
 import { addChunks, changeEntry, contentKey, readContent, readEntries, setOpenCalls } from './history.js'
 import { enqueue, isQueued, unqueue } from './queue.js'
@@ -40,13 +41,26 @@ export interface Seen {
 }
 
 export interface SubmitInput extends Partial<Seen> {
-  /** With `last`, it is an edit of the message with the same id. */
+  /** With `last`, it is an edit. */
   message: UIMessage & HasFiles
+  /** The id of the first message that an edit replaces. The default is the id of `message`. */
+  replaces?: string | undefined
   body?: unknown
   /** The default is true. */
   needsAnswer?: boolean
   /** The user has written it while the answer seemed to go on. So it waits for open calls, and does not end them. */
   waits?: boolean | undefined
+}
+
+/** The input of the call `startAnswer`. */
+export interface StartInput {
+  /** The text of a message with the role user, which the model answers. Without it, the model gets the chat as it is. */
+  text?: string
+  /** The metadata of that message, with which a page can tell it from those that its user has written. */
+  metadata?: unknown
+  /** The `body` and the `identity` that the chat's function gets. The default identity is that of the caller. */
+  body?: unknown
+  identity?: string
 }
 
 export interface RespondInput {
@@ -70,14 +84,21 @@ const removedIdsMax = 1000
 const repeatSearchMax = 100
 
 export class Requests {
-  constructor(private readonly hook: RequestHook | undefined) {}
+  constructor(
+    private readonly hook: RequestHook | undefined,
+    private readonly ends: Ends,
+  ) {}
 
   /** Adds a user's message, or queues it while an answer is running. It does nothing if the chat has that message. */
-  async submit(tx: ChatTx, { message, body, last, seen, needsAnswer = true, waits }: SubmitInput): Promise<number> {
+  async submit(tx: ChatTx, input: SubmitInput): Promise<number> {
+    const { message, body, last, seen, replaces, needsAnswer = true, waits } = input
     await checkMessage(message)
     const submission = { message, identity: tx.identity, body: checkBody(body), needsAnswer }
     if (last !== undefined) {
-      await removeFrom(tx, await findSeen(tx, message.id, { last, seen }))
+      const first = await findSeen(tx, replaces ?? message.id, { last, seen })
+      await this.ends.cancel(tx)
+      await removeFrom(tx, first)
+      if (first.id !== message.id && (await hasMessage(tx, message))) throw duplicateId()
       await accept(tx, submission)
       await sweep(tx)
     } else if (await hasMessage(tx, message)) {
@@ -92,11 +113,32 @@ export class Requests {
     return this.#finish(tx, { type: last === undefined ? 'send' : 'edit', message, body })
   }
 
+  /** Starts an answer that no page has asked for. Its message waits for a running answer, and for the user's open approvals. */
+  async startAnswer(tx: ChatTx, input?: StartInput | null): Promise<number> {
+    const { text, metadata, body, identity = tx.identity } = input ?? {}
+    if (typeof identity !== 'string') throw new AppError('bad_payload', 'identity is the name of a user')
+    if (text !== undefined) {
+      const message: UIMessage = { id: generateId(), role: 'user', metadata, parts: [{ type: 'text', text }] }
+      await checkMessage(message)
+      await enqueue(tx, { message, identity, body: checkBody(body), needsAnswer: true })
+      await serveQueueUnlessWaiting(tx)
+    } else {
+      if (tx.task('answer')) throw answerRunning()
+      await storeDeferredEnd(tx)
+      if (tx.state.openCalls.some(isWaiting)) throw answerWaiting()
+      await abandonCalls(tx)
+      await addAnswer(tx, identity, checkBody(body))
+    }
+    tx.push('changed')
+    return tx.state.last
+  }
+
   /** Replaces an answer, or all that follows a user's message, by a new answer. */
   async regenerate(tx: ChatTx, { id, body, ...seen }: Seen & { id: string; body?: unknown }): Promise<number> {
     const target = await findSeen(tx, id, seen)
     const first = target.role === 'assistant' ? target : await findSuccessor(tx, target)
     if (first?.prev === 0) throw new AppError('bad_payload', 'no message precedes this answer')
+    await this.ends.cancel(tx)
     if (first) await removeFrom(tx, first)
     await addAnswer(tx, tx.identity, checkBody(body))
     await sweep(tx)
@@ -118,8 +160,7 @@ export class Requests {
       setOpenCalls(tx, [])
     }
     await storeDeferredEnd(tx)
-    if (tx.state.openCalls.some(isWaiting))
-      throw new AppError('answer_waiting', 'the answer waits for an approval or a result: give it, or send a message')
+    if (tx.state.openCalls.some(isWaiting)) throw answerWaiting()
     await changeEntry(tx, last, { continued: (entry.continued ?? 0) + 1 })
     await resumeAnswer(tx, checkBody(body))
     return this.#finish(tx, { type: 'continue', body })
@@ -158,24 +199,29 @@ export class Requests {
     if ((input?.number ?? last) !== last) return last
     tx.push('changed')
     if (input?.isFull) {
-      if (tx.cancelTask('answer')) deferEnd(tx)
+      if (!tx.cancelTask('answer')) return last
+      deferEnd(tx)
+      await this.ends.reportLater(tx, 'stopped')
       return last
     }
     tx.state.queue = [
       ...queue.filter(item => item.id === input?.next),
       ...queue.filter(item => item.id !== input?.next),
     ]
-    await stopAnswer(tx)
+    if (await this.ends.cancel(tx)) await cutAnswer(tx, { type: 'finish', isAbort: true })
     if (queue.length > 0) await abandonCalls(tx)
     await serveQueue(tx)
     return tx.state.last
   }
 
-  /** Removes messages from the history and from the queue. */
-  async remove(tx: ChatTx, { ids }: { ids: string[] }): Promise<number> {
+  /** Removes messages from the history and from the queue. With `last`, it does so only if the page has seen all. */
+  async remove(tx: ChatTx, { ids, last, seen }: Partial<Seen> & { ids: string[] }): Promise<number> {
     if (!Array.isArray(ids) || ids.length > removedIdsMax)
       throw new AppError('bad_payload', `ids is a list of up to ${removedIdsMax} ids of messages`)
+    if (last !== undefined && !hasSeenAll(tx, { last, seen })) throw chatChanged()
     const stored = new Set(ids.filter(id => !isQueued(tx, id)))
+    const lastEntry = await tx.messages.get(tx.state.last)
+    if (lastEntry && stored.has(lastEntry.id)) await this.ends.cancel(tx)
     for (const id of new Set(ids.filter(id => isQueued(tx, id)))) await unqueue(tx, id)
     tx.state.removals++
     await removeMessages(tx, stored)
@@ -188,6 +234,7 @@ export class Requests {
   async clear(tx: ChatTx, seen?: (Seen & { queue: string[] }) | null): Promise<number> {
     if (seen && !(hasSeenAll(tx, seen) && tx.state.queue.every(({ id }) => seen.queue?.includes(id))))
       throw chatChanged()
+    await this.ends.cancel(tx)
     await removeAll(tx)
     return this.#finish(tx, { type: 'clear' })
   }
@@ -202,6 +249,10 @@ export class Requests {
 
 export function answerRunning(): AppError {
   return new AppError('answer_running', 'the last message is still being answered: wait, or stop the answer')
+}
+
+function answerWaiting(): AppError {
+  return new AppError('answer_waiting', 'the answer waits for an approval or a result: give it, or send a message')
 }
 
 export function checkId(id: unknown): void {
@@ -246,12 +297,15 @@ async function hasMessage(tx: ChatTx, message: UIMessage): Promise<boolean> {
   const stored = entry
     ? (await tx.content.get(contentKey(entry.number, 1)))?.[0]
     : (await tx.queued.get(message.id))?.message
-  if (stored && !isDeepEqualData(stored, message))
-    throw new AppError(
-      'duplicate_id',
-      'another message has this id: give each message its own, or pass messageId to edit one',
-    )
+  if (stored && !isDeepEqualData(stored, message)) throw duplicateId()
   return stored !== undefined
+}
+
+function duplicateId(): AppError {
+  return new AppError(
+    'duplicate_id',
+    'another message has this id: give each message its own, or pass messageId to edit one',
+  )
 }
 
 function hasSeenAll({ state }: ChatTx, { last, seen = Infinity }: Seen): boolean {

@@ -1,6 +1,6 @@
 // What a chat stores; see ../DESIGN.md. Apps of the former release can share a chat with this one, so fields keep
 // their meaning.
-import type { UIMessage } from 'ai'
+import type { LanguageModelUsage, UIMessage } from 'ai'
 import type { AccessMark } from '../../access.js'
 import { list, map, type Readers, type Tx, type View } from '../../index.js'
 import type { OpenCall } from '../calls.js'
@@ -24,6 +24,12 @@ export interface Submission {
   body: unknown
   /** It is false for a message that only goes ahead of another. */
   needsAnswer: boolean
+}
+
+/** What one response of the model has used. `step` counts the steps of a task from 0, and repeats if a step is written again. */
+export interface StepUsage {
+  step: number
+  usage: LanguageModelUsage
 }
 
 export const collections = {
@@ -58,6 +64,8 @@ export const state = {
   asker: '',
   body: null as unknown,
   error: null as string | null,
+  /** The responses of the model that no end of an answer has reported yet. */
+  stepUsages: [] as StepUsage[],
   /** The messages that wait for their turn. */
   queue: [] as { id: string; identity: string; bytes: number }[],
   /** The ranges of removed messages whose content has yet to be deleted. They include both ends. */

@@ -5,7 +5,7 @@ import type { Appendix } from '../transfer.js'
 import { abandonCalls } from './answers.js'
 import { addChunks, addMessage } from './history.js'
 import { answerRunning, checkId } from './requests.js'
-import type { ChatTx } from './schema.js'
+import type { ChatTx, StepUsage } from './schema.js'
 
 /** The input of the call `save`. */
 export interface Save {
@@ -17,6 +17,10 @@ export async function save(tx: ChatTx, { at, chunks }: Save): Promise<void> {
   if (at !== tx.state.length) throw new Error('an earlier part of the answer was not saved')
   await addChunks(tx, chunks)
   tx.push('changed')
+}
+
+export function saveUsage(tx: ChatTx, usage: StepUsage): void {
+  tx.state.stepUsages.push(usage)
 }
 
 export async function append(tx: ChatTx, { id, role, from, items }: Appendix): Promise<void> {

@@ -1,6 +1,7 @@
 // The task that writes the last answer of a chat.
 import {
   convertToModelMessages,
+  type LanguageModelUsage,
   type ModelMessage,
   type StopCondition,
   type ToolSet,
@@ -14,8 +15,8 @@ import { readTail } from '../session/history.js'
 import type { collections, state } from '../session/schema.js'
 import { BrokenResponseError, failedText, isNetworkError, toPermanent, TransientError } from './failures.js'
 import { type Material, reserveMaterial, type StoredMessage } from './material.js'
-import { Pass, type Resumption } from './pass.js'
-import { approveInterrupted, readMessage } from './prompt.js'
+import { type ExecutionEnd, Pass, type Resumption } from './pass.js'
+import { approveInterrupted, readMessage, repeatCalls } from './prompt.js'
 import { Recorder } from './recorder.js'
 import { countRewinds, endOpenParts, findFinish, keep, type Kept, ownChunks, partsOfTools } from './resume.js'
 import { StepBudget } from './steps.js'
@@ -34,6 +35,12 @@ export interface Turn {
     toolCall: { toolCallId: string; toolName: string; input: unknown }
     messages: object
   }): Promise<void>
+  /** Keeps the result of a tool that runs again after a crash, in case the stream fails at that result. */
+  onToolExecutionEnd(event: ExecutionEnd): void
+  /** Saves the usage of a step for `onAnswerEnd`. */
+  onLanguageModelCallEnd(event: { usage: LanguageModelUsage }): void
+  /** Is set if the answer goes on with calls of an earlier run, and puts those calls into the stream. You may replace it. */
+  experimental_transform?: () => TransformStream
 }
 
 /** The request that has begun an answer. */
@@ -151,15 +158,16 @@ class Attempt {
     private readonly request: Omit<ChatRequest<typeof state>, 'messages'>,
     private readonly options: AnswerOptions,
   ) {
-    this.#budget = new StepBudget(task, options.stopWhen)
+    this.#budget = new StepBudget(request.state.stepUsages, options.stopWhen)
     this.#deadline = performance.now() + options.timeoutMs
     this.#firstIndex = recorder.chunks.length
   }
 
   async run(): Promise<string | null> {
     if (findFinish(ownChunks(this.recorder.chunks))) return this.#finish(null)
-    // A pass that has paused has given each resumed call a result, so the next one does not pause.
-    for (let passes = 0; passes < 2; passes++) {
+    // A pass that has paused has given a resumed call its result, and a pass without resumed calls does not pause.
+    const passesMax = this.#openCalls().length + 1
+    for (let passes = 0; passes < passesMax; passes++) {
       const resumption = await this.#prepare()
       if (resumption.calls.length === 0 && !(await resumption.mayAskModel())) break
       const pass = await this.#runPass(resumption)
@@ -174,7 +182,7 @@ class Attempt {
   }
 
   /** Takes back what will be written again, and ends the calls that can neither run nor wait. */
-  async #prepare(): Promise<Resumption & { steps: number }> {
+  async #prepare(): Promise<Resumption> {
     const own = ownChunks(this.recorder.chunks)
     const kept = keep(
       own,
@@ -203,7 +211,7 @@ class Attempt {
     }
   }
 
-  async #runPass(resumption: Resumption & { steps: number }): Promise<Pass> {
+  async #runPass(resumption: Resumption): Promise<Pass> {
     const { task, recorder, options } = this
     const pass = new Pass(recorder, resumption)
     const abort = () => pass.abort(task.signal.reason)
@@ -217,7 +225,10 @@ class Attempt {
         abortSignal: pass.signal,
         onStepStart: pass.onStepStart,
         onToolExecutionStart: pass.onToolExecutionStart,
+        onToolExecutionEnd: pass.onToolExecutionEnd,
+        onLanguageModelCallEnd: pass.onLanguageModelCallEnd,
       }
+      if (resumption.calls.length > 0) turn.experimental_transform = repeatCalls(messages.at(-1)!, resumption.calls)
       if (this.#budget.hasConditions)
         turn.stopWhen = ({ steps }) => this.#budget.isSpent(ownChunks(recorder.chunks), resumption.steps, steps)
       const answer = await unlessAborted(pass.signal, options.respond(turn, { ...this.request, messages }))

@@ -1,4 +1,4 @@
-import type { ToolSet } from 'ai'
+import type { LanguageModelUsage, ToolSet } from 'ai'
 import { abandon, type OpenCall } from '../calls.js'
 import { type Chunk, throughJSON } from '../chunks.js'
 import { BrokenResponseError } from './failures.js'
@@ -7,6 +7,8 @@ import { type Execution, StepCalls } from './step-calls.js'
 
 /** How a pass goes on from what the answer has. */
 export interface Resumption {
+  /** The number of steps that the task has kept. */
+  steps: number
   /** The calls that the AI SDK runs or denies before it asks the model. */
   calls: readonly (OpenCall & { key: string })[]
   /** Decides after those calls whether the model is asked. */
@@ -18,6 +20,14 @@ export interface Resumption {
   /** The JSON of parts that the answer has, and that the resumed calls may write again. */
   echoes: string[]
 }
+
+/** The end of a tool's run, as the AI SDK reports it. */
+export interface ExecutionEnd {
+  toolOutput: { type: string; toolCallId: string; output?: unknown }
+}
+
+/** The text of a tool's error that has not passed through the app's stream. That stream may hide the text from pages. */
+const toolErrorText = 'An error occurred.'
 
 /**
  * Records the stream of one run of the app's function. The AI SDK runs tools and the model beside that stream, so the pass holds them
@@ -33,6 +43,11 @@ export class Pass {
   #executions: { execution: Execution; release(): void }[] = []
   /** Lets the AI SDK ask the model. It is set while that waits for the decision. */
   #releaseModel: (() => void) | undefined
+  /** The ends of resumed calls, for `#rescueResults`, and what wakes that method. */
+  readonly #executionEnds: ExecutionEnd[] = []
+  #wake = () => {}
+  #modelResponses = 0
+  #hasErrorChunk = false
   #isDecided: boolean
   #isInPrelude = true
   #hasSteps = false
@@ -55,6 +70,7 @@ export class Pass {
 
   abort(reason: unknown): void {
     this.#ended.abort(reason)
+    this.#wake()
   }
 
   /** Resolves when the start of the tool is durable. The AI SDK ignores an error of this callback, so after a failure it never settles. */
@@ -64,11 +80,24 @@ export class Pass {
       this.#checkWhenDrained()
     })
 
+  onToolExecutionEnd = (end: ExecutionEnd): void => {
+    if (this.#isDecided) return
+    this.#executionEnds.push(end)
+    this.#wake()
+  }
+
+  /** The AI SDK calls this before the step's tools run, and `onStepEnd` only after them. */
+  onLanguageModelCallEnd = ({ usage }: { usage: LanguageModelUsage }): void => {
+    const step = this.resumption.steps + this.#modelResponses++
+    this.recorder.saveUsage({ step, usage: throughJSON({ ...usage, raw: undefined }) })
+  }
+
   onStepStart = async ({ tools }: { tools: ToolSet | undefined }): Promise<void> => {
     this.#calls.tools = tools
     if (this.#isDecided) return
     await new Promise<void>(release => {
       this.#releaseModel = release
+      this.#wake()
       this.#checkWhenDrained()
     })
   }
@@ -82,16 +111,46 @@ export class Pass {
     for (;;) {
       this.#isReading = true
       this.#checkWhenDrained()
-      const { done, value } = await reader.read()
+      const { done, value } = await reader.read().catch(async error => {
+        if (!(await this.#rescueResults())) throw error
+        return { done: true, value: undefined } as const
+      })
       this.#isReading = false
       if (done || this.signal.aborted) break
       await this.#take(throughJSON(value))
     }
+    if (this.#hasErrorChunk) await this.#rescueResults()
     if (!this.isPaused) this.signal.throwIfAborted()
+  }
+
+  /**
+   * Handles a stream that has failed while resumed calls were running, as one does that has `onEnd` and replaces the transform of
+   * `repeatCalls`. It saves the results of those calls, and pauses the pass. It reports false if no such call was running.
+   */
+  async #rescueResults(): Promise<boolean> {
+    this.#isReading = false
+    if (this.#isDecided || !this.#calls.isRunning || this.signal.aborted) return false
+    // If the app has its own onToolExecutionEnd, only the start of the next step tells that the tools have ended.
+    while (this.#calls.isRunning && (this.#executionEnds.length > 0 || !this.#releaseModel)) {
+      const end = this.#executionEnds.shift()
+      if (!end) await new Promise<void>(resolve => (this.#wake = resolve))
+      else if (this.#calls.runs(end.toolOutput.toolCallId)) await this.recorder.add(this.#calls.rewrite(toResult(end)))
+      this.signal.throwIfAborted()
+    }
+    const lost = this.resumption.calls.filter(call => this.#calls.runs(call.id))
+    await this.recorder.save(abandon(lost.map(call => ({ ...call, started: true }))))
+    this.#pause()
+    return true
+  }
+
+  #pause(): void {
+    this.isPaused = true
+    this.abort(new DOMException('the answer pauses', 'AbortError'))
   }
 
   async #take(chunk: Chunk): Promise<void> {
     if (chunk.type === 'error' || chunk.type === 'abort') {
+      this.#hasErrorChunk ||= chunk.type === 'error'
       this.error ??= (chunk.type === 'error' ? chunk.errorText : chunk.reason) ?? 'The answer was aborted.'
       return
     }
@@ -115,6 +174,8 @@ export class Pass {
         ? undefined
         : { type: 'message-metadata', messageMetadata: chunk.messageMetadata }
     if (this.#hasSteps) return this.#calls.rewrite(chunk)
+    // This call is from `repeatCalls`.
+    if (chunk.type === 'tool-input-available' && calls.some(call => call.id === chunk.toolCallId)) return undefined
     const echo = echoes.length > 0 ? echoes.indexOf(JSON.stringify(chunk)) : -1
     if (echo >= 0) return void echoes.splice(echo, 1)
     // The AI SDK checks a resumed call again, and may refuse it. The model must not learn that such a call has not run.
@@ -159,8 +220,12 @@ export class Pass {
   async #decide(): Promise<boolean> {
     this.#isDecided = true
     await this.recorder.save()
-    this.isPaused = this.#hasLostCall || !(await this.resumption.mayAskModel())
-    if (this.isPaused) this.abort(new DOMException('the answer pauses', 'AbortError'))
+    if (this.#hasLostCall || !(await this.resumption.mayAskModel())) this.#pause()
     return !this.isPaused
   }
+}
+
+function toResult({ toolOutput: { type, toolCallId, output } }: ExecutionEnd): Chunk {
+  if (type !== 'tool-result') return { type: 'tool-output-error', toolCallId, errorText: toolErrorText }
+  return { type: 'tool-output-available', toolCallId, output: throughJSON(output ?? null) }
 }

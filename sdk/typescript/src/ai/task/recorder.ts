@@ -2,6 +2,7 @@ import type { TaskContext } from '../../index.js'
 import { unstoredText } from '../calls.js'
 import { type Chunk, isResult, joinDeltas, type Progress } from '../chunks.js'
 import { isTooDeep, type NewFile, splitValue, TooLargeError, upload } from '../files.js'
+import type { StepUsage } from '../session/schema.js'
 import type { Save } from '../session/writes.js'
 import { toWriteFailure } from './failures.js'
 
@@ -59,6 +60,11 @@ export class Recorder {
     this.#saved = this.chunks.length
     this.#unsavedLength = 0
     if (save.chunks.length > 0) await this.#call('save', save)
+  }
+
+  /** Saves the usage of a step ahead of all later chunks. If that fails, so does the next write. */
+  saveUsage(usage: StepUsage): void {
+    this.#call('saveUsage', usage).catch(() => {})
   }
 
   /** Sends nothing more. */

@@ -1,22 +1,18 @@
 // Lets `stopWhen` see the steps of earlier attempts.
-import type { LanguageModelUsage, StepResult, StopCondition } from 'ai'
-import type { TaskContext } from '../../index.js'
-import { type Placed, throughJSON } from '../chunks.js'
+import type { StepResult, StopCondition } from 'ai'
+import type { Placed } from '../chunks.js'
+import type { StepUsage } from '../session/schema.js'
 
 type Step = StepResult<any, any>
 
 const noUsage = { inputTokens: 0, outputTokens: 0, totalTokens: 0, inputTokenDetails: {}, outputTokenDetails: {} }
 
 export class StepBudget {
-  /** The usage of each step of the task, which its checkpoint keeps. */
-  readonly #usages: (LanguageModelUsage | null)[]
-
+  /** `usages` are those that the earlier attempts have saved. */
   constructor(
-    private readonly task: Pick<TaskContext, 'resume' | 'checkpoint'>,
+    private readonly usages: readonly StepUsage[],
     private readonly conditions: readonly StopCondition<any, any>[],
-  ) {
-    this.#usages = task.resume ?? []
-  }
+  ) {}
 
   get hasConditions(): boolean {
     return this.conditions.length > 0
@@ -25,13 +21,7 @@ export class StepBudget {
   /** Reports whether the model must stop after the first `count` steps in `own`, and the further ones in `live`. */
   async isSpent(own: readonly Placed[], count: number, live: readonly Step[] = []): Promise<boolean> {
     const steps = [...this.#rebuild(own).slice(0, count), ...live]
-    if (live.length > 0) this.#keepUsages(steps)
     return steps.length > 0 && (await Promise.all(this.conditions.map(condition => condition({ steps })))).some(Boolean)
-  }
-
-  #keepUsages(steps: readonly Step[]): void {
-    this.#usages.splice(0, Infinity, ...steps.map(({ usage }) => throughJSON({ ...usage, raw: undefined })))
-    this.task.checkpoint(this.#usages).catch(() => {}) // the next write fails, too
   }
 
   /** Returns steps with the fields that their chunks give. */
@@ -57,7 +47,8 @@ export class StepBudget {
         content.push({ ...call, type: 'tool-result', output: chunk.output })
       if (chunk.type === 'tool-output-error') content.push({ ...call, type: 'tool-error', error: chunk.errorText })
     }
-    return contents.map((content, stepNumber) => toStep(content, stepNumber, this.#usages[stepNumber] ?? noUsage))
+    const usageOf = (step: number) => this.usages.findLast(saved => saved.step === step)?.usage ?? noUsage
+    return contents.map((content, step) => toStep(content, step, usageOf(step)))
   }
 }
 
