@@ -106,7 +106,9 @@ async function test(browser) {
   async function openTab() {
     const tab = await (await browser.createBrowserContext()).newPage()
     tab.on('pageerror', error => log.push(`page: ${error}`))
-    await tab.goto(cluster.urls[tabs.length])
+    const url = cluster.urls[tabs.length]
+    await until('the node is back', () => fetch(url).then(Boolean, () => false)) // it may be the owner that was killed
+    await tab.goto(url)
     await tab.waitForSelector('input')
     tabs.push(tab)
   }
