@@ -58,13 +58,11 @@ export const table = defineSession({
 
   onJoin(tx, { identity }) {
     if (!tx.peekMemory().bodies.has(identity)) tx.memory.bodies.set(identity, newBody())
-    tx.state.bodies = [...tx.peekMemory().bodies]
   },
   onLeave(tx, member) {
     const player = tx.state.players.find(({ name }) => name === member.identity)
     if (!player) return
     tx.memory.bodies.delete(player.name)
-    tx.state.bodies = [...tx.memory.bodies]
     tx.state.players = tx.state.players.filter(other => other !== player)
     tx.push('scores', scoresOf(tx.state.players))
     tx.send(lobby, 'lobby:main').left({ player: player.name, score: player.score })

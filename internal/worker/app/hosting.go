@@ -42,6 +42,23 @@ type hosting struct {
 	token atomic.Uint64
 	// app is the app that hosts the room now, or nil.
 	app atomic.Pointer[conn]
+	// isRefused is set if the app that was chosen last had no memory left. Only the hosting's goroutine uses it.
+	isRefused bool
+}
+
+var errAppsFull = wire.Errorf(
+	wire.Code_NO_APP,
+	"the session has no ticks and no signal handlers, because its apps have no memory left: raise memoryBytes, or start more apps",
+)
+
+// reportIfAppsAreFull tells the room's members that no app has memory for it. A memory that is only a cache needs no
+// host, so its members are not told.
+func (h *hosting) reportIfAppsAreFull() {
+	typ, _ := typeOf(h.room.Session)
+	if next, err := h.pool.choose(h.room.Session, kindRoom, ""); err == nil && next.conn.isFull() &&
+		next.conn.types[typ].Memory != memoryCache {
+		h.room.ReportOutage(errAppsFull)
+	}
 }
 
 // mustGiveUp reports whether the app that hosts the room must save its memory and stop: because the app is leaving, the
@@ -61,8 +78,12 @@ func (h *hosting) wake() {
 // room, or the app has ended the room by itself, serveOrWait then waits until another attempt is worthwhile: for
 // hostRetry at most.
 func (h *hosting) serveOrWait() {
+	h.isRefused = false
 	if h.serve() {
 		return
+	}
+	if h.isRefused {
+		h.reportIfAppsAreFull()
 	}
 	for pause := time.After(hostRetry); h.room.HasMembers(); {
 		select {
@@ -273,6 +294,7 @@ func (e *roomExchange) judgeEnd(m *message) bool {
 			wire.Errorf(wire.Code_NO_APP, "the app has no memory left for the session: raise its memoryBytes, or start more apps"),
 		)
 		e.conn.fullAt.Store(time.Now().UnixNano())
+		e.hosting.isRefused = true
 	case m.Error != nil:
 		e.recordFailedSave(wire.Clip(m.Error.Message, 200))
 	}

@@ -114,7 +114,11 @@ func (g *game) Route(session, name string, payload []byte) (room.Route, error) {
 
 func (g *game) Send(f *wire.ServerFrame) error {
 	for _, s := range f.GetSignals().GetSignals() {
-		g.frames <- string(s.Payload)
+		if s.Code != wire.Code_OK {
+			g.frames <- s.Code.Label()
+		} else {
+			g.frames <- string(s.Payload)
+		}
 	}
 	return nil
 }
@@ -221,5 +225,20 @@ func TestMoveWaitsForTheSave(t *testing.T) {
 		a.want("room")
 		g.player.Leave(0)
 		a.want("stop")
+	})
+}
+
+func TestMembersLearnThatNoAppHasMemoryForTheirRoom(t *testing.T) {
+	runGame(t, func(g *game, first *scriptedApp) {
+		second := g.connectGame()
+		refuse := func(a *scriptedApp) {
+			a.send(`{"type":"busy","id":%d}`, a.room)
+			time.Sleep(hostRetry)
+		}
+		refuse(first)
+		second.want("room")
+		g.wantFrames()
+		refuse(second)
+		g.wantFrames("no_app")
 	})
 }

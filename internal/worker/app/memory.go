@@ -33,6 +33,18 @@ func (r *run) protectMemory(app choice) error {
 	return r.tx.Protect(t.Memory == memoryLive && app.conn.hosts(session))
 }
 
+// itemBytesFor returns the size of the session's collections, or nil if the app keeps no memory for the session's type.
+func (r *run) itemBytesFor(c *conn) *uint64 {
+	if typ, _ := typeOf(r.req.Session); c.types[typ].Memory == "" {
+		return nil
+	}
+	var sum uint64
+	for _, collection := range r.view.Collections() {
+		sum += collection.GetBytes()
+	}
+	return &sum
+}
+
 // Release tells the apps to free what they keep in memory for a session. The worker calls it when the session's
 // activation has ended, because a later activation cannot use that memory. hasEnded is set if the session no longer
 // exists.

@@ -88,6 +88,9 @@ type request struct {
 	Tasks   []taskProgress             `json:"tasks,omitempty"`
 	Lists   map[string]uint64          `json:"lists,omitempty"`
 	Isolate bool                       `json:"isolate,omitempty"`
+	// ItemBytes is the size of the session's collections. It is set only for a type with memory, whose size the app
+	// estimates from it.
+	ItemBytes *uint64 `json:"item_bytes,omitempty"`
 	// Account is the number under which the app reports the time that it spends on this user's request; see turns.go.
 	Account uint64 `json:"account,omitempty"`
 

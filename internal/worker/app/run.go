@@ -155,7 +155,7 @@ func (r *run) send(c *conn) (*message, error) {
 		if r.req.Kind != kindQuery {
 			r.tx.DiscardItems() // an app that was lost may have sent edits
 			r.req.Next, r.req.Lists = r.tx.NextLabel(), lastNumbers(r.view)
-			r.req.Streams = listStreams(r.tx)
+			r.req.Streams, r.req.ItemBytes = listStreams(r.tx), r.itemBytesFor(c)
 		}
 	}
 	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)

@@ -1,6 +1,10 @@
 package room
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
 
 // Host is the handle through which package app reads what happens in a room, to pass it on to the app that handles the
 // room's signals and ticks. A room has at most one Host.
@@ -81,4 +85,27 @@ func (h *Host) Poll(all, withSignals bool) (u Update) {
 		u.Members = r.Members()
 	}
 	return u
+}
+
+const (
+	// outageSignal is the name of the refusal with which members learn of an outage.
+	outageSignal = "baton.room"
+	// outageEvery is the least time between two reports of an outage to one member.
+	outageEvery = 10 * time.Second
+)
+
+// ReportOutage tells the members why no app runs the room's ticks and signal handlers. Call it repeatedly while that
+// lasts, so that new members learn of it too.
+func (r *Room) ReportOutage(why *wire.Error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.cfg.Clock.Now()
+	for _, p := range r.members {
+		if p.warnedAt != 0 && now-p.warnedAt < outageEvery {
+			continue
+		}
+		p.warnedAt = max(now, 1)
+		refusal := &wire.Signal{Name: outageSignal, Code: why.Code, Message: why.Message}
+		_ = p.link.Send(r.newFrame(&wire.Signals{Signals: []*wire.Signal{refusal}})) // it fails only if the stream has ended
+	}
 }

@@ -38,6 +38,7 @@ type Peer struct {
 	// held has the signals that wait because of the rate limit. A timer for their release runs while there are any.
 	held      []*wire.Signal
 	refusedAt time.Duration // when the client was last told of a refusal
+	warnedAt  time.Duration // when the client was last told of an outage
 	receiver  *receiver     // nil until the client wants signals
 }
 

@@ -156,7 +156,10 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   extends ViewMembers<S, D>, Pusher<D['topics']>, Signaller<D['signals']> {
   /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
   readonly state: S
-  /** The session's memory, for a change. If this run then throws or exceeds a limit, the memory is built again from the state. */
+  /**
+   * The session's memory, for a change, which `saveMemory` commits with this run. If the run then throws or exceeds a limit, the
+   * memory is built again from the state.
+   */
   readonly memory: D['memory']
   /** Returns the memory for reading. Use it for the checks before a handler may throw. */
   peekMemory(): D['memory']

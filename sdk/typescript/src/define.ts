@@ -229,9 +229,8 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
   /** `run` is called `hz` times a second, at most 120. */
   tick?: { hz: number; run: (live: Live<D>) => unknown }
   /**
-   * Copies the memory into the state. It runs before a planned move, before the app leaves, and before the last member's `onLeave`.
-   * In a session without members, it runs at the end of each handler that has used `tx.memory`. It also runs in each commit
-   * that carries the output of a stream with `inMemory`.
+   * Copies the memory into the state. It runs at the end of each handler that has used `tx.memory`, in the same commit. For the
+   * changes of ticks and signals, it also runs before a planned move, before the app leaves, and before the last member's `onLeave`.
    */
   saveMemory?: (tx: Tx<S, C, D>) => unknown
   /** Releases what a memory holds, such as timers and native objects. It runs once for each result of `memory`, when the app drops it. */

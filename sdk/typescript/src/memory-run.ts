@@ -20,8 +20,6 @@ export interface MemoryAccess {
   readonly isChanged: boolean
   /** The sockets of the value. They are undefined while it is not built. */
   readonly sockets: Sockets | undefined
-  /** Reports whether the handler has changed a memory that no room will save. */
-  readonly needsSave: boolean
 }
 
 /** Runs the handler once. */
@@ -40,6 +38,8 @@ export class MemoryRun {
   /** Is set once an asynchronous build has begun. It does not reject. */
   #building: Promise<void> | undefined
   #lastRead: Promise<unknown> = Promise.resolve()
+  /** What the handler has read. It may have put that into the memory. */
+  readonly #pages: Page[] = []
 
   constructor(
     private readonly type: SessionType,
@@ -55,6 +55,8 @@ export class MemoryRun {
   start(): void {
     const { type, run, memory } = this
     memory.prepareFor(run, type.saveMemory !== undefined)
+    if (memory.isBuilt && run.item_bytes !== undefined)
+      memory.limitEstimate(lengthOf(this.base.values()) + run.item_bytes)
     if (memory.isBuilt) this.#loan = memory.lend(run)
     else if (this.#buildsFirst()) this.#build()
     else return this.#attemptWithoutMemory()
@@ -79,7 +81,7 @@ export class MemoryRun {
     if (this.cancellation.cancelled) return this.finish({ ok: false, thrown: this.cancellation.signal.reason })
     if (this.#failure && this.run.kind === 'load') return this.finish({ ok: false, thrown: this.#failure.thrown })
     this.attempt(
-      fetch,
+      (selection, edits) => this.#notePage(fetch(selection, edits)),
       outcome => this.#end(outcome),
       this.#accessBy(() => this.#builtValue()),
     )
@@ -102,7 +104,7 @@ export class MemoryRun {
         await this.#building
       }
       if (mustRepeat) throw repeatError()
-      return this.#fetchInTurn(selection, edits)
+      return this.#notePage(this.#fetchInTurn(selection, edits))
     }
     const end = (outcome: Outcome) => (mustRepeat ? this.#attemptAfterBuild(this.fetch) : this.#end(outcome))
     this.attempt(
@@ -115,9 +117,14 @@ export class MemoryRun {
     )
   }
 
+  async #notePage(read: Promise<Page>): Promise<Page> {
+    const page = await read
+    this.#pages.push(page)
+    return page
+  }
+
   #accessBy(peek: () => unknown): MemoryAccess {
     const loan = () => this.#loan
-    const { memory } = this
     return {
       peek,
       change: () => this.#loan!.change(),
@@ -126,9 +133,6 @@ export class MemoryRun {
       },
       get sockets() {
         return loan()?.sockets
-      },
-      get needsSave() {
-        return this.isChanged && !memory.hasRoom
       },
     }
   }
@@ -145,8 +149,7 @@ export class MemoryRun {
     else {
       // A memory that is built later, or that another app has, must be able to tell that the collections have changed.
       if (loan ? loan.isChanged : outcome.effects.edits?.length) outcome.effects.advance = true
-      if (loan?.isChanged && this.memory.hasRoom && this.type.saveMemory) this.memory.isUnsaved = true
-      loan?.succeed(growthOf(this.base, outcome))
+      loan?.succeed(loan.isChanged ? growthOf(this.base, outcome) + lengthOfPages(this.#pages) : 0)
     }
     this.finish(outcome)
   }
@@ -207,6 +210,10 @@ function lengthOf(texts: Iterable<string | undefined>): number {
   let length = 0
   for (const text of texts) length += text?.length ?? 0
   return length
+}
+
+function lengthOfPages(pages: readonly Page[]): number {
+  return lengthOf(pages.map(page => JSON.stringify(page)))
 }
 
 /** Returns the length of the JSON that a result adds to the state and the collections. */

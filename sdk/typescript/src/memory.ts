@@ -45,7 +45,7 @@ export interface Host {
  */
 export class Memory {
   value: unknown
-  /** An estimate from the data that has gone into the value. */
+  /** An estimate from the data that has gone into the value, and that the session still stores. */
   bytes = 0
   /** The value may have changes that the state lacks. */
   isUnsaved = false
@@ -61,7 +61,6 @@ export class Memory {
   #isBuilt = false
   #generation = 0
   #room: Host | undefined
-  #isRoomStopping = false
   /** A run has found the value valid since the room began. From then on the node lets no other app change the session. */
   #isExclusive = false
 
@@ -70,11 +69,6 @@ export class Memory {
   /** Reports whether there is a value. It may include changes whose commit is pending. */
   get isBuilt(): boolean {
     return this.#isBuilt
-  }
-
-  /** Reports whether a room runs on the value, and will save it when it stops. */
-  get hasRoom(): boolean {
-    return this.#room !== undefined && !this.#isRoomStopping
   }
 
   /** Reports whether the room may run its ticks and signal handlers. */
@@ -88,12 +82,7 @@ export class Memory {
 
   attachRoom(room: Host): void {
     this.#room = room
-    this.#isRoomStopping = this.#isExclusive = false
-  }
-
-  /** Is called when the room begins its last save. */
-  stopRoom(room: Host): void {
-    if (this.#room === room) this.#isRoomStopping = true
+    this.#isExclusive = false
   }
 
   detachRoom(room: Host): void {
@@ -153,6 +142,11 @@ export class Memory {
     if (hadSockets) this.#room?.serveSockets()
   }
 
+  /** Lowers the estimate to that of all which the session stores. So what was overwritten or deleted no longer counts. */
+  limitEstimate(storedLength: number): void {
+    this.#grow(Math.min(estimateBytes(storedLength) - this.bytes, 0))
+  }
+
   /** Returns the value for a new user. */
   use(): unknown {
     const value = this.value as { [beforeUse]?: () => void } | undefined
@@ -179,14 +173,14 @@ export class Memory {
       fail: reason => {
         if (generation === this.#generation && loan.isChanged) this.discard(reason)
       },
-      succeed: writtenLength => {
+      succeed: addedLength => {
         if (generation !== this.#generation || (!loan.isChanged && !this.isValidFor(run.version))) return
         // The node takes the next version only from a run that has changed something.
         this.#versions = [
           ...this.#versions.filter((version, i, all) => version === run.version || i > all.length - maxVersions),
           run.next ?? run.version,
         ]
-        if (loan.isChanged) this.#grow(bytesPerCharacter * writtenLength)
+        if (loan.isChanged) this.#grow(Math.max(bytesPerCharacter * addedLength, minBytes - this.bytes))
       },
     }
     return loan
@@ -205,7 +199,7 @@ export interface Loan {
   isChanged: boolean
   /** Is called before the handler may change the value. */
   change(): void
-  /** `writtenLength` is the length of the JSON by which the run has grown the session. */
-  succeed(writtenLength: number): void
+  /** `addedLength` is the length of the JSON that the run has read from collections, or added to the session. */
+  succeed(addedLength: number): void
   fail(reason: LossReason): void
 }

@@ -57,6 +57,8 @@ export function inputOf(work: Pick<Work, 'input' | 'null_input'>): unknown {
 
 export interface RunMessage extends Work {
   type: 'run'
+  /** The size of the session's collections, if its type has memory. A node of 0.3 does not send it. */
+  item_bytes?: number
   kind:
     | 'call'
     | 'query'

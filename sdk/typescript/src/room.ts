@@ -112,7 +112,6 @@ export class Room {
 
   #halt(): void {
     this.#isStopped = true
-    this.memory.stopRoom(this)
     this.#stopLoadTimer?.()
     this.#socketTimer?.stop()
   }

@@ -103,9 +103,8 @@ function runOnState(
     value = invoke(type, run, tx, streams)
     if (memory && type.saveMemory)
       value = andThen(value, reply => {
-        const hasOutput = streams?.selectOutput()
-        const mustSave =
-          hasOutput || streams?.feedsMemory || run.kind === 'save' || (memory.needsSave && !effects.close)
+        streams?.selectOutput()
+        const mustSave = run.kind === 'save' || (memory.isChanged && !effects.close)
         return mustSave ? andThen(type.saveMemory!(tx), () => reply) : reply
       })
   } catch (thrown) {

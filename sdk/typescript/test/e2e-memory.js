@@ -1,5 +1,5 @@
-// Random histories of games with memory on three nodes: no tick and no call is lost, unless an app is killed or a handler fails
-// after it has changed the memory. BATON_SEED chooses the history, and BATON_DECKS its length. BATON_BIN replaces bin/baton.
+// Random histories of games with memory on three nodes: no call is ever lost, and no tick unless an app is killed or a handler
+// fails after it has changed the memory. BATON_SEED chooses the history, and BATON_DECKS its length. BATON_BIN replaces bin/baton.
 import assert from 'node:assert/strict'
 import { execFile, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -188,7 +188,7 @@ const steps = {
     Promise.all([[0], [1], [0, 1]][random(3)].map(version => cluster.replaceApp(version, 'SIGTERM'))),
 }
 
-/** The exceptions. Each returns the games that may lose their unsaved changes, and a function that causes the loss. */
+/** The exceptions. Each returns the games that may lose ticks, and a function that causes the loss. */
 const faults = {
   failingHandler: (game, _, cluster) => [
     [game],
@@ -231,7 +231,7 @@ async function injectFault(name, game, random, cluster) {
   for (const [i, game] of games.entries()) {
     await game.backEnd.call('look')
     await game.awaitTick()
-    ends[i](await game.backEnd.call('look'))
+    ends[i]()
   }
 }
 

@@ -37,13 +37,12 @@ export class GameModel {
     return [...this.#builds.values()].every(({ app, releases }) => releases === 1 || app.signalCode === 'SIGKILL')
   }
 
-  /** Returns a function that ends a period of permitted loss. It takes the marks that are left. */
+  /** Returns a function that ends a period in which ticks may be lost. */
   excuseLoss() {
     const period = { from: now(), to: Infinity }
     this.#excuses.push(period)
-    return marks => {
+    return () => {
       period.to = now()
-      this.#acknowledged = new Set(marks)
     }
   }
 

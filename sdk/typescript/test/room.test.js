@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AppError, defineSession, list, relay, shape } from 'baton-sdk'
+import { AppError, defineSession, list, map, relay, shape } from 'baton-sdk'
 import { z } from 'zod'
 import { connectApp, gate } from './peer.js'
 
@@ -197,14 +197,33 @@ async function addBySignal(peer, value) {
   return (await peer.receive()).signals[0].value
 }
 
-test('a handler saves the memory that it changes, unless a room will', async t => {
+test('a handler saves the memory that it changes, also in a room', async t => {
   const { peer } = await connectApp(t, counter([]))
   assert.equal(peer.hello.types.s.memory, 'live')
   await host(peer)
-  assert.equal((await run(peer, 'add', 'v1', 'v2')).put, undefined)
-  peer.send({ type: 'update', id: 100, stop: true })
-  assert.equal((await peer.receive()).kind, 'save')
-  assert.deepEqual((await run(peer, 'add', 'v2', 'v3')).put, { n: 7 })
+  await addBySignal(peer, 10)
+  assert.equal((await run(peer, 'peek', 'v1', 'v2')).put, undefined)
+  assert.deepEqual((await run(peer, 'add', 'v1', 'v2')).put, { n: 16 })
+})
+
+test('overwriting an item keeps the estimate of a memory flat', async t => {
+  const calls = { move: (tx, value) => void tx.shapes.set('one', (tx.memory.shape = value)) }
+  const type = counter([], { collections: { shapes: map() }, calls })
+  const { peer, lines } = await connectApp(t, type, { memoryBytes: 1 << 20 })
+  await host(peer)
+  for (let i = 1; i <= 100; i++)
+    await run(peer, 'move', `v${i}`, `v${i + 1}`, { input: 'x'.repeat(20_000), item_bytes: 20_100 })
+  assert.equal(await host(peer, 101, 's:2'), undefined)
+  assert.ok(!lines.some(line => line.includes('warning')))
+})
+
+test('the estimate of a memory counts what a handler reads into it', async t => {
+  const calls = { take: async tx => void (tx.memory.word = await tx.words.get(1)) }
+  const { peer, lines } = await connectApp(t, counter([], { collections: { words: list() }, calls }), { memoryBytes: 1 << 20 })
+  const { id } = await run(peer, 'take', 'v1', 'v2', { item_bytes: 150_100 })
+  peer.send({ type: 'page', id, items: [{ number: 1, value: 'a'.repeat(150_000) }] })
+  await peer.receive()
+  assert.match(lines.at(-1), /warning: the memory of "s:1" has more than half/)
 })
 
 test('a room keeps its memory when the node renames the state', async t => {
@@ -240,6 +259,8 @@ test('each loss of unsaved changes is logged and reported, with its reason', asy
   await addBySignal(peer, 1)
   assert.deepEqual((await run(peer, 'fail', 'v1', 'v3')).losses, [{ session: 's:1', reason: 'handler_failed' }])
   assert.match(lines.at(-1), /the memory of "s:1" has lost .*handler_failed/)
+  await run(peer, 'peek', 'v1', 'v4')
+  await addBySignal(peer, 1)
   await run(peer, 'add', 'v1', 'dropped')
   assert.deepEqual((await run(peer, 'peek', 'v1', 'v4')).losses, [{ session: 's:1', reason: 'not_committed' }])
   await addBySignal(peer, 1)

@@ -59,13 +59,6 @@ export class RunStreams {
     return this.#handleOf(this.run.stream!)
   }
 
-  /** Whether the run has passed a client's message, or their end, to the memory. The client learns that it has taken effect. */
-  get feedsMemory(): boolean {
-    const { kind, stream } = this.run
-    const isInput = kind === 'stream_message' || kind === 'stream_end'
-    return isInput && isInMemory(this.type, stream!) && this.memory?.isChanged === true
-  }
-
   find(id: string): StreamHandle | undefined {
     const entry = this.#open.get(id)
     return entry && this.isOpen(entry) ? this.#handleOf(entry) : undefined
@@ -113,17 +106,15 @@ export class RunStreams {
   }
 
   /**
-   * Is called after the handler. It selects the output of the sockets that the run may commit, and reports whether there is any.
-   * If so, the caller must then save the memory.
+   * Is called after the handler. It selects the output of the sockets that the run may commit. Taking output is a change of the
+   * memory, so the run then saves it, and a save that fails closes the streams.
    */
-  selectOutput(): boolean {
+  selectOutput(): void {
     const { memory, run } = this
     // A handler that has left the memory alone takes no parts. Otherwise a refusal of its result would cost the memory.
-    if (!memory?.sockets || !(memory.isChanged || run.kind === 'load' || run.kind === 'save')) return false
+    if (!memory?.sockets || !(memory.isChanged || run.kind === 'load' || run.kind === 'save')) return
     this.#outputs = memory.sockets.select(this.#open)
-    if (this.#outputs.length === 0) return false
-    memory.change() // so a save that fails closes the streams
-    return true
+    if (this.#outputs.length > 0) memory.change()
   }
 
   /** Returns the operations of a handler that has succeeded. `measure` returns the size of the rest of its result. */

@@ -30,7 +30,7 @@ export function compact(tx: DocTx): void {
     { state } = tx
   if (!state.yCompaction) {
     prepare(tx)
-    // A step that changes the memory must write little, because what it writes counts towards the memory's size.
+    // A step that changes the memory writes little, because what it writes counts towards the memory's size.
     if (fold(tx)) return tx.setAlarm('yjs.compact', { afterMs: 0 })
   }
   if (state.yCompaction!.id !== replica.snapshot?.id) begin(tx)
