@@ -206,6 +206,9 @@ func (f *followedQuery) runHandler(rd *read) *wire.FollowedReply {
 	reply.Payload, reply.Code, reply.Message = rd.outcome(payload, err)
 	rd.recordRun(s.w.cfg.Clock.Now()-began, reply.Payload, reply.Code)
 	f.att.chargeRun(len(r.payload) + len(reply.Payload))
+	if f.att.conceals(reply.Code) { // before the hash, with which a user could test guesses
+		reply.Message = concealedText
+	}
 	reply.Hash = hashReply(reply)
 	// No change of the session cures the first two errors, and another run after the others might crash a process again.
 	reply.Last = reply.Code == wire.Code_UNKNOWN_METHOD || reply.Code == wire.Code_NOT_READ_ONLY ||

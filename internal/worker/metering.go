@@ -76,7 +76,9 @@ func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error
 	case abandoned != nil:
 		code = wire.CodeOf(abandoned)
 	case err != nil:
-		code, _ = handler.ClassifyError(err)
+		var text string
+		code, text = handler.ClassifyError(err)
+		w.logConcealed(run.fence.Session, r, code, text)
 	}
 	kind, name := r.meterName()
 	w.cfg.Meter.RecordRun(meter.Run{

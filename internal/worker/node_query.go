@@ -190,7 +190,7 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 	}
 	last := rd.lastPush
 	return &wire.CallResp{
-		Replies:    []*wire.Reply{reply},
+		Replies:    []*wire.Reply{q.req.concealReply(reply)},
 		LastSeq:    last.Seq,
 		FirstEpoch: last.Life.FirstEpoch,
 		Recovery:   last.Life.Recovery,

@@ -14,7 +14,7 @@ func (w *Worker) sendAndCountResponse(to *attachment, f *wire.ServerFrame) {
 	if code := int(f.GetResponse().GetCode()); code < len(w.outcomes) {
 		w.outcomes[code].Add(1)
 	}
-	_ = to.link.Send(f)
+	_ = to.Send(f)
 }
 
 // Outcomes returns how many requests and queries were answered with each code.

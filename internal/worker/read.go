@@ -234,6 +234,7 @@ func (rd *read) outcome(payload []byte, err error) (_ []byte, code wire.Code, me
 	switch {
 	case err != nil:
 		code, message = handler.ClassifyError(err)
+		rd.run.w.logConcealed(rd.run.fence.Session, rd.req, code, message)
 		return nil, code, message
 	case len(payload) > wire.QueryReplyBytesMax && !rd.req.isNodesRead(): // all keys together fit a frame between nodes
 		return nil, wire.Code_REPLY_TOO_LARGE,

@@ -14,9 +14,14 @@ import (
 // piecesRetry is how soon the actor looks again for pieces that the local replica has not applied yet.
 const piecesRetry = 5 * time.Millisecond
 
-// Send and CountMemory implement streams.Conn.
-func (a *attachment) Send(f *wire.ServerFrame) error { return a.link.Send(f) }
-func (a *attachment) CountMemory(bytes int)          { a.link.CountMemory(bytes) }
+// Send sends a frame that may have a handler's error; see conceal.go. It implements streams.Conn.
+func (a *attachment) Send(f *wire.ServerFrame) error {
+	a.concealFrame(f)
+	return a.link.Send(f)
+}
+
+// CountMemory implements streams.Conn.
+func (a *attachment) CountMemory(bytes int) { a.link.CountMemory(bytes) }
 
 // updateStreams brings the table of streams to the activation's state. s.mu is held.
 func (s *session) updateStreams() {

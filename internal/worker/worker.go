@@ -193,7 +193,8 @@ type Worker struct {
 	cancel context.CancelFunc
 	jobs   gopool.Pool
 
-	stateVersion uint32 // caches Hooks.StateVersion
+	stateVersion uint32     // caches Hooks.StateVersion
+	errorLines   lineBudget // bounds logConcealed
 
 	// incarnation is the worker's current incarnation, or 0 while the worker is not registered.
 	incarnation atomic.Uint64

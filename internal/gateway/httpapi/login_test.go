@@ -66,6 +66,12 @@ func testLogins(t *testing.T, b client) {
 	ada.expect("403 permission_denied", "POST doc:1/calls/secret", "")
 	ada.expect("403 permission_denied", "POST doc:1/open-tokens", "")
 	ada.expect("403 permission_denied", "POST doc:1/revocations", `{"identity":"eve"}`)
+	for range 2 { // the second reply comes from the key's record
+		if r := ada.with("Idempotency-Key", "f").expect("500 handler_error", "POST doc:1/calls/fail", ""); strings.Contains(r.body, "broken") {
+			t.Errorf("a user sees the handler's error: %s", r.body)
+		}
+	}
+	b.expect(`500 {"code":"handler_error","message":"broken"}`, "POST doc:1/calls/fail", "")
 	b.user("debtor").expect("409 application_error", "POST doc:1/calls/add", "")
 	b.user("greedy").expect("500 handler_error", "POST doc:1/calls/secret", "")
 	if r := b.user("unlucky").expect("500 handler_error", "POST doc:1/calls/add", ""); strings.Contains(r.body, "swordfish") {

@@ -38,11 +38,12 @@ const maxErrorsVisited = 1000
  * causes. Other handlers fail with handler_error.
  */
 export function toFailure(thrown: unknown, isRequest = false): Failure {
-  const text = thrown instanceof Error ? thrown.message : thrown
-  const message =
-    typeof text === 'string' ? text.slice(0, maxMessageLength) : 'the handler threw a value that is not an Error'
   const errors = listCauses(thrown)
   const coded = thrown instanceof AppError ? thrown : isRequest ? errors.find(isRefusal) : undefined
+  // Users get the text that goes with a code, so it must not be that of an error which only wraps a refusal.
+  const text = coded?.message ?? (thrown instanceof Error ? thrown.message : thrown)
+  const message =
+    typeof text === 'string' ? text.slice(0, maxMessageLength) : 'the handler threw a value that is not an Error'
   const failure: Failure = { code: coded?.code ?? 'handler_error', message }
   if (thrown instanceof PermanentError || (thrown instanceof AppError && thrown.permanent)) failure.permanent = true
   const codes = new Set(errors.filter(hasCode).map(error => String(error.code)))

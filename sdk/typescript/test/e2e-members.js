@@ -156,7 +156,7 @@ export async function checkMembers(t, nodes, baton) {
       ['over HTTP', tab],
     )
     await b.call('whisper', [{ tab }, 'secret'])
-    await assert.rejects(b.call('whisper', [{}, 'secret']), { message: /invalid recipient/ })
+    await assert.rejects(room.call('whisper', [{}, 'secret']), { message: /invalid recipient/ })
     await assert.rejects(b.call('say', 300), { code: 'value_too_large', message: /a handler makes at most 256 pushes/ })
     await b.call('say', 1)
     assert.deepEqual(await readUpTo(follow(a), 'all'), ['welcome', 'secret', 'all'])

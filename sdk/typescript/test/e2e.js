@@ -229,6 +229,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     const page = connect({ nodes }).resume(ticket)
     const leave = await page.join()
     assert.equal(await page.call('add', 1), 3)
+    await assert.rejects(page.call('crash'), { code: 'handler_error', message: /^the handler has failed; the logs/ })
     await assert.rejects(page.call('reset'), { code: 'permission_denied' })
     await assert.rejects(page.put('count', 9), { code: 'permission_denied' })
     await session.put('count', 9)

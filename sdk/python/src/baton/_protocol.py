@@ -98,12 +98,15 @@ def error_of(raised: BaseException, *, is_request: bool = False) -> Message:
     # The code of a BatonError may come from a proxy, and be any JSON.
     codes = sorted({str(error.code) for error in errors if isinstance(error, (AppError, BatonError, Refusal))})
     raised = next((leaf for kind in (AppError, PermanentError) for leaf in inner if isinstance(leaf, kind)), inner[0])
-    code = Refusal.code if is_request and any(isinstance(error, Refusal) for error in errors) else "handler_error"
+    refusal = next((error for error in errors if is_request and isinstance(error, Refusal)), None)
+    code = "handler_error" if refusal is None else Refusal.code
     permanent = isinstance(raised, PermanentError)
     if isinstance(raised, AppError):
         code = raised.code
         message = str(raised.message)
         permanent = raised.permanent
+    elif refusal is not None:  # users get this text, so it must not be that of an error which only wraps the refusal
+        message = str(refusal)
     elif isinstance(raised, ValidationError):
         message = describe_invalid(raised, raised.title)
     else:

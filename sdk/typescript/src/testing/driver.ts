@@ -185,7 +185,9 @@ export class Driver {
 
   /** The cause of the error is the handler's exception, which the node has not seen. */
   #toError({ code, message, app_code: appCode }: ErrorBody): BatonError {
-    const cause = this.#exceptions.filter(thrown => message.endsWith(toFailure(thrown).message)).at(-1)
+    const failures = this.#exceptions.map(thrown => ({ thrown, ...toFailure(thrown) }))
+    const withText = failures.findLast(failure => message.endsWith(failure.message))
+    const cause = (withText ?? failures.findLast(failure => failure.code === code))?.thrown // a tab gets only the code
     return new BatonError(code, message, { appCode, cause })
   }
 
