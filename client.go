@@ -279,9 +279,9 @@ func (s *Session) Err() error { return s.s.Err() }
 // goroutines are still waiting for fail with NOT_ATTACHED: finish them first.
 func (s *Session) Detach(ctx context.Context) error { return s.s.Detach(ctx) }
 
-// Close ends the session permanently, for all clients. Without [PermitClose] it fails with
+// Destroy ends the session permanently, for all clients. Without [PermitClose] it fails with
 // [CodePermissionDenied], or [CodeNotReadOnly] for a listener, and the client stays attached.
-func (s *Session) Close(ctx context.Context) error { return s.s.Close(ctx) }
+func (s *Session) Destroy(ctx context.Context) error { return s.s.Close(ctx) }
 
 // Value is the result of Get.
 type Value struct {

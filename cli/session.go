@@ -350,7 +350,7 @@ func newSessionCloseCmd(con *console) *cobra.Command {
 		Example: "  BATON_SECRET=… baton session close cart-7",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, s *baton.Session, _ []string) error {
-		if err := s.Close(ctx); err != nil {
+		if err := s.Destroy(ctx); err != nil {
 			return err
 		}
 		printClosed(con, s.ID())

@@ -296,7 +296,7 @@ func TestPermissionsOfClients(t *testing.T) {
 	if _, err := member.Call(ctx, "grade", nil); !errors.Is(err, baton.ErrPermissionDenied) {
 		t.Errorf("a client calls an internal method: %v", err)
 	}
-	if err := member.Close(ctx); !errors.Is(err, baton.ErrPermissionDenied) || member.Permission() != baton.PermitCall {
+	if err := member.Destroy(ctx); !errors.Is(err, baton.ErrPermissionDenied) || member.Permission() != baton.PermitCall {
 		t.Errorf("a member with the permission %v closes: %v", member.Permission(), err)
 	}
 	_, err = member.Call(ctx, "who", nil)
@@ -304,7 +304,7 @@ func TestPermissionsOfClients(t *testing.T) {
 	if grade, err := c.Nodes[0].Call(ctx, room.ID(), "grade", nil); err != nil || string(grade) != "A" {
 		t.Errorf("the back end gets %q, %v", grade, err)
 	}
-	rig.Must(t, room.Close(ctx))
+	rig.Must(t, room.Destroy(ctx))
 }
 
 // P7: the instance id of a member gives another client neither its identity nor its place. P5: a
@@ -350,7 +350,7 @@ func TestInstanceIDsProveNothing(t *testing.T) {
 		t.Error("Bob was disturbed")
 	}
 
-	rig.Must(t, room.Close(ctx))
+	rig.Must(t, room.Destroy(ctx))
 	_, err = ada.Open(ctx, options)
 	rig.Must(t, err)
 	c.verify(ctx) // a node that still has the former room would respond with RETRY

@@ -47,7 +47,7 @@ func configureGateways(i int, cfg *server.Config) {
 		return nil, tx.Push([]byte(strings.Repeat("x", wire.PastPushBytesMax/3)))
 	})
 	cfg.Mux.Handle("finish", func(tx *server.Tx, _ []byte) ([]byte, error) {
-		return nil, errors.Join(tx.Push([]byte("0")), tx.Close())
+		return nil, errors.Join(tx.Push([]byte("0")), tx.Destroy())
 	})
 	cfg.Mux.HandleRead("wait", func(v *server.View, _ []byte) ([]byte, error) {
 		<-v.Context().Done()

@@ -233,7 +233,7 @@ func (r *routeTest) testClients(t *testing.T) {
 			s, err = cl.Resume(r.ctx, s.ID(), s.Secret())
 			rig.Must(t, err)
 			r.wantCount(t, s, "add", 2)
-			rig.Must(t, s.Close(r.ctx))
+			rig.Must(t, s.Destroy(r.ctx))
 		}
 	}
 }
@@ -282,7 +282,7 @@ func (r *routeTest) testOpenTokens(t *testing.T) {
 		cl := r.dial(t, 3*(1-cell), baton.ClientConfig{RelayOnly: true, Credentials: baton.Token(token.Token)})
 		s, err := cl.Open(r.ctx, baton.OpenOptions{ID: token.Session})
 		rig.Must(t, err)
-		rig.Must(t, s.Close(r.ctx))
+		rig.Must(t, s.Destroy(r.ctx))
 		_, err = cl.Open(r.ctx, baton.OpenOptions{ID: token.Session})
 		wantErrCode(t, "a token's second use", err, wire.Code_TOKEN_USED)
 	}

@@ -74,7 +74,7 @@ func (c *settingsTest) openInSecondCell(prefix string) *baton.Session {
 		if list.Clients[0].Node > c.Name(2) {
 			return room
 		}
-		rig.Must(c.t, room.Close(c.ctx))
+		rig.Must(c.t, room.Destroy(c.ctx))
 	}
 }
 

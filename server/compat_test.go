@@ -213,7 +213,7 @@ func writeData(t *testing.T, archive string) {
 	rig.Must(t, err)
 	closed, err := client.Open(ctx, baton.OpenOptions{ID: "closed", Secret: formerSecret})
 	rig.Must(t, err)
-	rig.Must(t, closed.Close(ctx))
+	rig.Must(t, closed.Destroy(ctx))
 	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{n.mgmt.Addr().String()}, PKI: filepath.Join(dir, "pki")})
 	rig.Must(t, err)
 	defer operator.Close()

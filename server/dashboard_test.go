@@ -134,5 +134,5 @@ func TestDashboard(t *testing.T) {
 		rig.Must(t, err)
 		expect(t, http.StatusUnauthorized, token, "GET api/status")
 	})
-	rig.Must(t, s.Close(ctx)) // ends the task
+	rig.Must(t, s.Destroy(ctx)) // ends the task
 }

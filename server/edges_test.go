@@ -256,7 +256,7 @@ func TestReopenedUnderTheSameID(t *testing.T) {
 	wantReply(t, r.call(1, 1, 1, "count", "n"), "1")
 	other, err := c.Client().Resume(ctx, "s", r.secret)
 	rig.Must(t, err)
-	rig.Must(t, other.Close(ctx))
+	rig.Must(t, other.Destroy(ctx))
 	again, err := c.Client().Open(ctx, baton.OpenOptions{ID: "s", Node: "n2"})
 	rig.Must(t, err)
 	if again.Epoch() <= epoch {

@@ -183,7 +183,7 @@ func TestRefusalsAreTyped(t *testing.T) {
 		"closed": {func() error {
 			o, err := client.Open(ctx, baton.OpenOptions{ID: "erin"})
 			rig.Must(t, err)
-			rig.Must(t, o.Close(ctx))
+			rig.Must(t, o.Destroy(ctx))
 			_, err = client.Resume(ctx, "erin", o.Secret())
 			return err
 		}, baton.ErrSessionClosed},

@@ -41,7 +41,7 @@ func TestListeners(t *testing.T) {
 		if string(v.Value) != "v" {
 			t.Errorf("a listener reads %q", v.Value)
 		}
-		if _, err := l.Put(ctx, "k", nil); baton.CodeOf(err) != baton.CodeOf(l.Close(ctx)) || err == nil {
+		if _, err := l.Put(ctx, "k", nil); baton.CodeOf(err) != baton.CodeOf(l.Destroy(ctx)) || err == nil {
 			t.Errorf("a listener writes: %v", err)
 		}
 		sessions[i] = l

@@ -61,7 +61,7 @@ func TestOpenTokenOpensOneSession(t *testing.T) {
 	closed := create("closed")
 	gone, err := open("closed", closed)
 	rig.Must(t, err)
-	rig.Must(t, gone.Close(ctx))
+	rig.Must(t, gone.Destroy(ctx))
 	expired, err := n.keys.Ring().SignOpenToken(pki.OpenToken{Session: "late", ExpiresUS: 1})
 	rig.Must(t, err)
 	before := n.cluster.Stats().Applied

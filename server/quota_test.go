@@ -54,7 +54,7 @@ func TestQuotas(t *testing.T) {
 	exceeded("a third session", err)
 	_, err = open("bob", "b1")
 	check(t, err)
-	check(t, first.Close(ctx))
+	check(t, first.Destroy(ctx))
 	_, err = open("ada", "a3")
 	check(t, err)
 

@@ -179,9 +179,9 @@ func (tx *Tx) TaskResult() (result []byte, err error) {
 // they are the members that are attached at this moment.
 func (tx *Tx) Members() []Member { return membersOf(tx.view()) }
 
-// Close ends the session permanently when this handler's changes are committed. The handler's reply,
+// Destroy ends the session permanently when this handler's changes are committed. The handler's reply,
 // pushes and messages are still sent. No other handler runs afterwards, and tasks are cancelled.
-func (tx *Tx) Close() error { return tx.tx.Close() }
+func (tx *Tx) Destroy() error { return tx.tx.Close() }
 
 // CancelAlarm removes the session's alarm of that name, if there is one.
 func (tx *Tx) CancelAlarm(name string) { tx.tx.CancelAlarm(name) }

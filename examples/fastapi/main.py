@@ -42,7 +42,7 @@ async def add(tx: baton.Tx[Order], item: Item) -> int:
 @order.alarm
 async def abandon(tx: baton.Tx[Order]) -> None:
     if tx.state.status == "open":
-        tx.close()
+        tx.destroy()
 
 
 @order.call
@@ -84,12 +84,12 @@ app = FastAPI(lifespan=lifespan)
 User = Annotated[str, Header(alias="X-User", pattern="^[a-z0-9]{1,32}$")]
 
 
-def order_session(user: User, order_id: UUID) -> baton.AsyncSession:
+def order_session(user: User, order_id: UUID) -> baton.AsyncBackEndSession:
     """The session's id contains the user, so a user cannot reach the orders of others."""
     return client.session(f"order:{user}:{order_id}")
 
 
-Session = Annotated[baton.AsyncSession, Depends(order_session)]
+Session = Annotated[baton.AsyncBackEndSession, Depends(order_session)]
 
 
 @app.post("/orders", status_code=201)

@@ -90,7 +90,7 @@ func TestErrorsOfATaskMatchItsContext(t *testing.T) {
 		s := a.open("s")
 		a.do(s, c.start(0))
 		a.Advance(90 * time.Second)
-		rig.Must(t, s.Close(t.Context()))
+		rig.Must(t, s.Destroy(t.Context()))
 		a.Advance(time.Second)
 	})
 }

@@ -115,7 +115,7 @@ func TestFollowedQueryGoesOnThroughMovesAndCrashes(t *testing.T) {
 				bob.want(baton.CodeApplicationError)
 				a.deal(table, "bob", "three")
 				bob.want("three")
-				rig.Must(t, table.Close(t.Context()))
+				rig.Must(t, table.Destroy(t.Context()))
 				bob.want(baton.CodeSessionClosed, "end")
 			})
 		})

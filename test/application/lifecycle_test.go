@@ -159,7 +159,7 @@ func TestDeletedGeneratedIDNeverReturns(t *testing.T) {
 		if !strings.HasPrefix(id, "doc:~") {
 			t.Errorf("the id is %s", id)
 		}
-		rig.Must(t, doc.Close(t.Context()))
+		rig.Must(t, doc.Destroy(t.Context()))
 		a.Advance(time.Hour)
 
 		_, err = a.Login("ada", id, baton.JoinOptions{Open: true})

@@ -24,7 +24,7 @@ func registerMail(mux *server.Mux) {
 		case "wait":
 			time.Sleep(time.Second)
 		case "close":
-			return none{}, tx.Close()
+			return none{}, tx.Destroy()
 		case "too many alarms": // refused by the log, not by the handler
 			for i := range wire.AlarmsMax + 1 {
 				err = errors.Join(err, tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil))
@@ -58,7 +58,7 @@ func TestMessagesArriveOnceAndInOrder(t *testing.T) {
 			baton.CodeHandlerError,
 		)
 		a.do(from, send("b", "1", "wait", "2"))
-		a.do(from, func(tx *server.Tx) error { return errors.Join(send("b", "3")(tx), tx.Close()) })
+		a.do(from, func(tx *server.Tx) error { return errors.Join(send("b", "3")(tx), tx.Destroy()) })
 		a.CrashOwner("b") // during the handler that waits
 		a.Advance(2 * time.Second)
 		a.wantJournal("b", "1 from a", "wait from a", "2 from a", "3 from a")
@@ -84,7 +84,7 @@ func TestUndeliverableMessagesReturn(t *testing.T) {
 func TestMessageDoesNotReturnToALaterSession(t *testing.T) {
 	run(t, registerMail, func(t *testing.T, a *app) {
 		a.open("b")
-		a.do(a.open("a"), func(tx *server.Tx) error { return errors.Join(send("b", "wait", "fail")(tx), tx.Close()) })
+		a.do(a.open("a"), func(tx *server.Tx) error { return errors.Join(send("b", "wait", "fail")(tx), tx.Destroy()) })
 		a.open("a")
 		a.Advance(2 * time.Second)
 		a.wantJournal("a")
@@ -135,7 +135,7 @@ func TestWaitingMessageReturnsWhenItsReceiverEnds(t *testing.T) {
 		from, to := a.open("a"), a.open("b")
 		a.do(from, send("b", "wait"))
 		a.do(from, send("b", "late"))
-		if err := to.Close(t.Context()); err != nil { // takes its turn before the second message
+		if err := to.Destroy(t.Context()); err != nil { // takes its turn before the second message
 			t.Fatal(err)
 		}
 		a.wantJournal("a", "late to b: session_closed")

@@ -105,7 +105,7 @@ func TestCloseDeliversTheLastReplyAndPush(t *testing.T) {
 	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
 		ada := a.open("room")
 		bob := a.Join("bob", ada)
-		a.do(ada, func(tx *server.Tx) error { return errors.Join(tx.Push([]byte("bye")), tx.Close()) })
+		a.do(ada, func(tx *server.Tx) error { return errors.Join(tx.Push([]byte("bye")), tx.Destroy()) })
 		wantCode(t, bob.Err(), baton.CodeSessionClosed)
 		if len(bob.Pushes()) != 1 || a.Owner("room") != "" {
 			t.Errorf("pushes %v, owner %q", bob.Pushes(), a.Owner("room"))
@@ -201,7 +201,7 @@ func TestFullRoom(t *testing.T) {
 			if len(tx.Members()) != 2 {
 				t.Errorf("members: %v", tx.Members())
 			}
-			return tx.Close()
+			return tx.Destroy()
 		})
 		wantCode(t, ada.Err(), baton.CodeSessionClosed)
 	})

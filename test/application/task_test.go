@@ -176,7 +176,7 @@ func TestCancellationEndsASilentTask(t *testing.T) {
 	}), func(t *testing.T, a *app) {
 		s := a.open("s")
 		a.do(s, c.start(0))
-		a.do(s, func(tx *server.Tx) error { return tx.Close() })
+		a.do(s, func(tx *server.Tx) error { return tx.Destroy() })
 		a.Advance(time.Second)
 		wantCode(t, cause, baton.CodeTaskSuperseded)
 	})

@@ -24,7 +24,7 @@ func TestMuxRunsOnTablesInMemory(t *testing.T) {
 		tx.Delete("item")
 		panic("on purpose")
 	})
-	mux.OnAlarm(func(tx *server.Tx, _ string, item []byte) error { return cmp.Or(tx.Push(item), tx.Close()) })
+	mux.OnAlarm(func(tx *server.Tx, _ string, item []byte) error { return cmp.Or(tx.Push(item), tx.Destroy()) })
 	guard := &handler.Guard{Application: muxparts.Of(mux).App, Log: slog.New(slog.DiscardHandler)}
 	var s handlertest.Session
 

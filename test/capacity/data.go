@@ -103,7 +103,7 @@ func (t *trial) writeSmall(ctx context.Context, node int, next *atomic.Int64) er
 			logf("%d of %d; %s", end, t.sessions, t.watch.describe())
 		}
 	}
-	return s.Close(ctx)
+	return s.Destroy(ctx)
 }
 
 func (t *trial) writeLarge(ctx context.Context, i int) error {

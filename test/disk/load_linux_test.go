@@ -167,7 +167,7 @@ func (l *load) remove(keepEvery int) {
 		clear(d.seeds)
 		return nil
 	})
-	l.forEach(closed, func(ctx context.Context, d *document) error { return d.session.Close(ctx) })
+	l.forEach(closed, func(ctx context.Context, d *document) error { return d.session.Destroy(ctx) })
 	l.docs = append(kept, emptied...)
 	l.report("deleted")
 }

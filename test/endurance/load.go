@@ -151,7 +151,7 @@ func (l *load) comeAndGo(ctx context.Context, prefix string) error {
 			if err := j.grow(ctx, s); err != nil || n%2 == 0 {
 				return err
 			}
-			return s.Close(ctx)
+			return s.Destroy(ctx)
 		})
 	})
 }

@@ -80,7 +80,7 @@ func (b *batch) callLater(s *baton.Session, name string, in input) {
 // openToClose returns a session that the deletions close. An open session may keep its replies and pushes.
 func (b *batch) openToClose() *baton.Session {
 	s := b.open()
-	b.later(func() { b.must(s.Close(b.ctx)) })
+	b.later(func() { b.must(s.Destroy(b.ctx)) })
 	return s
 }
 
@@ -177,7 +177,7 @@ func (b *batch) storePushes() {
 	room := b.openWith(b.dial("ada"), baton.OpenOptions{Shared: true})
 	b.call(room, "publish", input{Value: b.short("push in a history")})
 	b.call(room, "whisper", input{Name: "ada", Value: b.short("private push")})
-	b.later(func() { b.must(room.Close(b.ctx)) })
+	b.later(func() { b.must(room.Destroy(b.ctx)) })
 }
 
 func (b *batch) storeAlarms() {
@@ -240,7 +240,7 @@ func (b *batch) storeMembers() {
 	member, err := b.dial(b.short("member")).Resume(b.ctx, room.ID(), room.Secret())
 	b.must(err)
 	b.call(member, "reply", input{Value: b.short("reply to a member")})
-	b.later(func() { b.must(room.Close(b.ctx)) })
+	b.later(func() { b.must(room.Destroy(b.ctx)) })
 }
 
 func (b *batch) storeInExpiringSession() {

@@ -144,7 +144,7 @@ func (o *overload) runJournal(ctx, span context.Context, i int, id string) error
 		return err
 	}
 	o.complain(check.Journal(id, ops, final.IDs)...)
-	return s.Close(ctx)
+	return s.Destroy(ctx)
 }
 
 // callWithGo makes one call, and sets its outcome in op.

@@ -68,7 +68,7 @@ func (p *cellProbes) open(ctx context.Context) error {
 		p.tokens[id] = t.Token
 		s, err := p.openWithToken(ctx, id)
 		if err == nil {
-			err = s.Close(ctx)
+			err = s.Destroy(ctx)
 		}
 		if err != nil {
 			return fmt.Errorf("using the open token of %s: %w", id, err)

@@ -105,7 +105,7 @@ func (n *lane) closeAndReopen(id string, s *baton.Session) {
 	ctx, cancel := context.WithTimeout(context.Background(), opLimit)
 	defer cancel()
 	epoch := s.Epoch()
-	if s.Close(ctx) != nil {
+	if s.Destroy(ctx) != nil {
 		return
 	}
 	host := n.load.clients[(n.home+1)%len(n.load.clients)]
@@ -118,7 +118,7 @@ func (n *lane) closeAndReopen(id string, s *baton.Session) {
 	if !ok {
 		return
 	}
-	if again.Close(ctx) == nil {
+	if again.Destroy(ctx) == nil {
 		n.load.expect(gone{id, false})
 	}
 }
@@ -155,7 +155,7 @@ func (n *lane) leaveAndReturn(id string, s *baton.Session, rng *rand.Rand) {
 	if v, err := again.Get(ctx, "n"); err == nil && string(v.Value) != "1" {
 		n.load.complain("lost", id, fmt.Sprintf("its counter was 1, and is %q after it was left and resumed", v.Value))
 	}
-	if again.Close(ctx) == nil {
+	if again.Destroy(ctx) == nil {
 		n.load.expect(gone{id, false})
 	}
 }

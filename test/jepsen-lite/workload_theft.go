@@ -167,7 +167,7 @@ func (n *lane) intercept(t *thief, s *baton.Session, rng *rand.Rand) {
 	defer func() {
 		again, err := n.load.clients[n.home].Resume(ctx, id, secret)
 		if err == nil {
-			_ = again.Close(ctx)
+			_ = again.Destroy(ctx)
 		}
 	}()
 	owner, err := t.c.ownerSaidBy(ctx, t.c.admin, id)

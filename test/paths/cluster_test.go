@@ -96,7 +96,7 @@ func (c *cluster) findTag(ctx context.Context, t *testing.T) {
 		if slices.ContainsFunc(c.Nodes, func(n *localcluster.Node) bool { return n.Name == s.Owner().Name && n.Cell == c.owner.Cell }) {
 			c.tag = s.ID()
 		}
-		rig.Must(t, s.Close(ctx))
+		rig.Must(t, s.Destroy(ctx))
 	}
 }
 

@@ -84,7 +84,7 @@ func TestOneUserCannotStopCells(t *testing.T) {
 				t.Fatal("sessions that replace each other stop the handoff")
 			}
 			next := s.openInSlot(fmt.Sprint("resisting", i), last)
-			rig.Must(t, resisting.Close(s.c.within(callTime)))
+			rig.Must(t, resisting.Destroy(s.c.within(callTime)))
 			resisting = next
 			time.Sleep(5 * time.Second)
 		}

@@ -105,7 +105,7 @@ func (p *cellProbes) start(s *stage) {
 		p.tokens[token.Session] = token.Token
 		session, err := p.c.c.Open(p.c.within(patience), baton.OpenOptions{ID: token.Session})
 		rig.Must(t, err)
-		rig.Must(t, session.Close(p.c.within(patience)))
+		rig.Must(t, session.Destroy(p.c.within(patience)))
 	}
 	for _, m := range s.machines {
 		p.c.run(func(rng *rand.Rand) { p.callFrom(m, rng) })
@@ -193,7 +193,7 @@ func (p *cellProbes) openAndClose(rng *rand.Rand) {
 			p.s.violation("%s: the first bump came to %s", session.ID(), r.Payload)
 		}
 		epochs[i] = session.Epoch()
-		_ = session.Close(p.c.within(callTime))
+		_ = session.Destroy(p.c.within(callTime))
 	}
 }
 

@@ -45,7 +45,7 @@ func (w *world) handleCreation(m *server.Mux) {
 		count, _ := tx.Get("created")
 		check(tx.Session(), count)
 		if len(next) == 0 {
-			return nil, tx.Close()
+			return nil, tx.Destroy()
 		}
 		return nil, tx.Opening(server.NewSession{}).Send(string(next), "made.pass", nil)
 	})
@@ -87,5 +87,5 @@ func createAndUse(c *client, first *baton.Session, n int) (err error) {
 	_, readErr := s.Query(ctx, "made.read", nil)
 	_, firstErr := first.Query(ctx, "made.read", nil)
 	_, passErr := s.Call(ctx, "made.pass", fmt.Append(nil, madeType, ":next", n))
-	return errors.Join(readErr, firstErr, passErr, s.Close(ctx))
+	return errors.Join(readErr, firstErr, passErr, s.Destroy(ctx))
 }

@@ -44,7 +44,7 @@ func TestReopenedIDIsNotReadAtTheFormerOwner(t *testing.T) {
 					s.spawn(func() { _ = a.CloseSession(ctx, admin.SessionAct{ID: "s"}) })
 				case "lost result":
 					s.net.shape(leader.ip, owner.ip, func(l *link) { l.cut = true })
-					s.spawn(func() { _ = session.Close(ctx) })
+					s.spawn(func() { _ = session.Destroy(ctx) })
 				default:
 					rig.Must(s.t, session.Detach(ctx))
 					s.isolate(owner)

@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { duration } from '../../internal/observe/dashboard/page/format.js'
+import { Keys } from './baton.mjs'
 import { launch } from './clients.mjs'
 import { Shop } from './shop.mjs'
 import { say } from './watch.mjs'
@@ -128,7 +129,7 @@ const tests = {
   async 'hostile names stay text'() {
     const markup = '"><img src=x onerror=hacked=1><script>hacked=1</script>',
       id = `${markup}#?&id=../%00+`
-    await (await shop.attach(id, markup)).put(markup + '\u202e\n', markup)
+    await new Keys(await shop.attach(id, markup)).put(markup + '\u202e\n', markup)
     assert.equal(await shop.call(id, encodeURIComponent(markup)), 404)
     await open('#sessions')
     await search(markup)

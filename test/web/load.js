@@ -22,6 +22,7 @@ export async function start(baton, options, id, ticket) {
   const viewer = client.resume(await baton.narrow(session.ticket, 'listen'))
   const load = {
     session,
+    keys: new baton.Keys(session),
     leave,
     calls: 0,
     last: 0,
@@ -32,9 +33,9 @@ export async function start(baton, options, id, ticket) {
     halt: false,
     over: new AbortController(),
   }
-  session.onstate = state => {
+  session.watch(state => {
     if (state.is === 'ended') load.wrong.push('ended: ' + state.error.message)
-  }
+  })
 
   const { lastPush: after } = await viewer.snapshot('echo')
   const follow = async (handle, counter) => {
@@ -46,7 +47,7 @@ export async function start(baton, options, id, ticket) {
   }
   const call = async () => {
     for (let at = performance.now(); !load.halt;) {
-      const n = await session.incr('calls')
+      const n = await load.keys.incr('calls')
       if (load.last && n !== load.last + 1) load.wrong.push(`reply ${n} came after ${load.last}`)
       load.last = n
       load.calls++
@@ -96,7 +97,7 @@ export function report(load, reset) {
 export async function stop(load) {
   load.halt = true
   await load.done
-  const held = await load.session.get('calls'),
+  const held = await load.keys.get('calls'),
     all = Math.floor(held / 10)
   while (load.wrong.length === 0 && (load.pushes < all || load.heard < all))
     await new Promise(done => setTimeout(done, 20))

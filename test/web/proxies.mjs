@@ -50,12 +50,13 @@ async function follow(node, ticket, eventSourceCode) {
     ).catch(fail)
     return opened.then(() => {})
   }
-  const session = (await import(node + '/baton.js')).connect({ timeoutMs: 60_000 }).resume(ticket)
+  const { connect, Keys } = await import(node + '/baton.js')
+  const session = connect({ timeoutMs: 60_000 }).resume(ticket)
   const read = async () => {
     for await (const event of session.pushes({ after: 0 })) event.type === 'gap' ? fail('a gap') : show(event)
   }
   const call = async () => {
-    for (; (await session.incr(node)) === ++seen.calls;) await new Promise(done => setTimeout(done, 100))
+    for (; (await new Keys(session).incr(node)) === ++seen.calls;) await new Promise(done => setTimeout(done, 100))
     fail(`call ${seen.calls} did not take effect once`)
   }
   for (const loop of [read, call]) loop().catch(fail)

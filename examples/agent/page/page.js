@@ -20,10 +20,11 @@ async function openChat() {
 
 const session = await openChat()
 sessionStorage.chat = session.ticket
-session.onstate = s => {
+function showState(s) {
   $('state').textContent = s.is === 'live' ? `on ${s.node}` : s.is
 }
-session.onstate(session.state)
+session.watch(showState)
+showState(session.state)
 
 let chat // the last response of look
 const known = [] // the messages, by number

@@ -47,9 +47,9 @@ async function play(user) {
         ...hand.map((card, i) => element('button', card, { onclick: () => table.call('choose', i) })),
       ),
   }
-  table.onstate = state => {
+  table.watch(state => {
     $('#status').textContent = `${table.id}: ${state.is === 'live' ? `on ${state.node}` : state.is}`
-  }
+  })
   table.onSignal('frame', frame => draw(user, frame))
   await table.join()
   steerWithKeys(table)

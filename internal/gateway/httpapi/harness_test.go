@@ -57,7 +57,7 @@ func (c *cluster) newMux() *server.Mux {
 	mux.Handle("refuse", func(*server.Tx, []byte) ([]byte, error) { return nil, baton.AppError("sold_out", "no tea") })
 	mux.Handle("fail", func(*server.Tx, []byte) ([]byte, error) { return nil, errors.New("broken") })
 	mux.Handle("finish", func(tx *server.Tx, _ []byte) ([]byte, error) {
-		return nil, errors.Join(tx.Push([]byte("bye")), tx.Close())
+		return nil, errors.Join(tx.Push([]byte("bye")), tx.Destroy())
 	})
 	mux.HandleInternal("secret", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
 	mux.Handle("block", func(tx *server.Tx, _ []byte) ([]byte, error) {

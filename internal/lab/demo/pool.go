@@ -85,7 +85,7 @@ func (p *Pool) Close() {
 			if p.keep {
 				return s.Detach(ctx)
 			}
-			return s.Close(ctx)
+			return s.Destroy(ctx)
 		})
 	}
 	_ = g.Wait() // a session that could not be closed expires later

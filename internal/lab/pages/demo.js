@@ -1,6 +1,6 @@
 // The page of `baton dev --http` and `baton demo --http`. It holds a session, asks it for
 // the next word of an answer without pause, and shows which node gave each word.
-import { connect } from './baton.js'
+import { connect, Keys } from './baton.js'
 
 const answer = `This text comes from your session, one word for each call. The session counts the words,
 and it has one owner: the node whose colour the words have. Press Kill. The node is lost without a
@@ -164,13 +164,17 @@ async function run() {
   client = connect({ nodes: near ? cluster.nodes.map(n => n.url) : location.origin })
   mine = await openSession()
   sessionStorage.baton = mine.ticket
-  mine.onstate = showState
+  let shown = mine.state
+  mine.watch(state => {
+    if (state !== shown) showState(state)
+    shown = state
+  })
   $('state').textContent = 'live on ' + mine.state.node
   note(`your session is on ${mine.state.node}`)
   show()
   for (let last = 0, at = performance.now(); ;) {
     let text = answer
-    const n = await mine.incr('words').catch(e => {
+    const n = await new Keys(mine).incr('words').catch(e => {
       if (e.code !== 'unknown_method') throw e
       text = plainAnswer
       return last + 1
@@ -197,7 +201,7 @@ $('more').onclick = async () => {
   for (const s of more)
     (async () => {
       for (;;) {
-        await s.incr('n')
+        await new Keys(s).incr('n')
         await pause(1000)
       }
     })().catch(() => {})

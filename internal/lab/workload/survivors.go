@@ -237,7 +237,7 @@ func (v *Survivors) Finish(ctx context.Context) {
 	}
 	_ = g.Wait()
 	for _, sv := range v.all {
-		g.Go(func() error { _ = sv.s.Close(ctx); return nil }) // after a failure the session expires
+		g.Go(func() error { _ = sv.s.Destroy(ctx); return nil }) // after a failure the session expires
 	}
 	_ = g.Wait()
 }

@@ -101,6 +101,9 @@ class Blocking:
     def __getattr__(self, name):
         return lambda *args, **kwargs: self._adapt(getattr(self._target, name)(*args, **kwargs))
 
+    def keys(self):
+        return Blocking(baton.AsyncKeys(self._target), self._loop)
+
     def _adapt(self, result):
         if isinstance(result, baton.AsyncSession):
             return Blocking(result, self._loop)

@@ -67,7 +67,7 @@ TRANSACTION_ACTIONS = {
     "onExpiry": lambda tx, program: tx.state.hooks.update(expiry=program),
     "onJoin": lambda tx, program: tx.state.hooks.update(join=program),
     "logMembers": lambda tx, _: tx.state.log.append("members: " + " ".join(member.id for member in tx.members)),
-    "close": lambda tx, _: tx.close(),
+    "close": lambda tx, _: tx.destroy(),
 }
 
 TASK_ACTIONS = {

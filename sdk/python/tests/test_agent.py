@@ -44,7 +44,7 @@ def chat(cluster, start_agent, request):
         chat = Chat(client.create(id=f"chat:{request.node.originalname}"))
         chat.agent = agent
         yield chat
-        chat.session.close()
+        chat.session.destroy()
 
 
 @contextmanager
@@ -153,4 +153,4 @@ def test_agent_through_a_kill_a_large_result_and_a_deletion(chat, cluster, start
         perform("delete")
         await_end()
         assert session.query("read") == []
-        session.close()
+        session.destroy()

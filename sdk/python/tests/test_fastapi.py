@@ -81,7 +81,7 @@ def test_app_leaves_while_the_server_waits_for_a_connection(cluster, stop, worke
             while session.call("add") == 1:  # the session stays with the old version until that has left
                 pass
             assert old.poll() is None
-            session.close()
+            session.destroy()
         old.wait()
 
 

@@ -53,7 +53,7 @@ def test_retry_of_a_close_spares_the_next_session(cluster, session_id):
             http.send(request)
 
         session.call("add", 5, open=True)
-        retries = session._operations.close()
+        retries = session._operations.destroy()
         send(next(retries).request)
         session.call("add", 1, open=True)
         send(retries.send(httpx.ReadError("the response is lost")).request)

@@ -103,7 +103,7 @@ def test_turn_of_the_former_release_never_gets_another_key(cluster, former_sdk, 
                 session.call("say", "next")
                 assert wait_for_end(session) is None
                 assert session.query("texts")[-2:] == ["next", "paid"] and order in session.query("texts")
-                session.close()
+                session.destroy()
     assert len(set(keys("next"))) == len(sessions)
 
 
@@ -140,7 +140,7 @@ def test_former_release_cannot_continue_a_turn_that_has_had_a_key(cluster, forme
                 session.call("say", "next")
                 assert wait_for_end(session) is None
                 assert session.query("texts") == [order, "paid", "next", "paid"]
-                session.close()
+                session.destroy()
 
 
 @pytest.mark.parametrize("graph", ["entrypoint", "pregel"])
@@ -162,4 +162,4 @@ def test_former_release_cannot_repeat_an_effect_of_any_graph(cluster, former_sdk
             session.call("go_on")
             assert wait_for_end(session) is None
             assert keys("running") == keys("running")[:1] * 2
-            session.close()
+            session.destroy()

@@ -161,7 +161,7 @@ async def test_thread_id_is_unique_in_the_cluster_and_lasts():
 
     @type.call
     async def close(tx):
-        tx.close()
+        tx.destroy()
 
     cluster = TestCluster(type)
     ada, bob = cluster.open(type, "s:ada"), cluster.open(type, "s:bob")

@@ -37,7 +37,7 @@ def test_a_login_lists_its_tag(connect, session_id, user):
 def test_a_login_does_not_open_its_ended_session_again(connect, session_id, user):
     session = connect(credentials=user).session(session_id)
     session.call("add", 5, open=True)
-    connect().session(session_id).close()
+    connect().session(session_id).destroy()
     with pytest.raises(baton.UnknownSessionError):
         session.call("add", 1, open=True)
 
@@ -123,7 +123,7 @@ def test_a_deleted_generated_id_never_returns(connect, user):
     created = connect(credentials=user).create("counter")
     assert created.id.startswith("counter:~") and created.ticket is None
     assert created.call("add", 1) == 1
-    connect().session(created.id).close()
+    connect().session(created.id).destroy()
     for client in [connect(credentials=user), connect()]:
         with pytest.raises(baton.UnknownSessionError):
             client.session(created.id).call("add", 1, open=True)

@@ -19,7 +19,7 @@ def test_pushes_continue_a_snapshot_until_the_close(session):
     session.call("announce", text)
     assert next(events) == baton.Push("2" + life, "announced", text)
     session.call("add", 1)
-    session.close()
+    session.destroy()
     assert list(events) == [baton.Push("3" + life, "count", 2)]
 
 
@@ -35,7 +35,7 @@ def test_gap(session):
 def test_position_of_an_earlier_session(session):
     session.call("add", 1)
     position = session.snapshot("count").last_push
-    session.close()
+    session.destroy()
     session.call("add", 1, open=True)
     session.call("add", 1)
     gap, push = islice(session.pushes(after=position), 2)

@@ -21,8 +21,8 @@ def test_open_and_close(connect, session_id):
         client.create(id=session_id)
     assert connect(token=ticket).session(session_id).call("add", 1) == 1
 
-    session.close()
-    session.close()
+    session.destroy()
+    session.destroy()
     with pytest.raises(baton.UnknownSessionError):
         session.call("add", 1)
     assert session.call("add", 5, open=True) == 5
@@ -47,17 +47,21 @@ def test_callers_key(session):
         session.call("add", 2, idempotency_key="order 7")
 
 
+def keys_of(session):
+    return baton.Keys(session) if isinstance(session, baton.Session) else session.keys()
+
+
 def test_keys(connect, session_id):
-    session, key = connect().session(f"{session_id}/ü ?#%41"), "a/../b ?#%41"
-    session.put(key, None, open=True)
-    assert session.get(key, "default") is None
-    assert session.get("a/../b ?#A", "default") == "default"
-    assert not session.cas(key, baton.MISSING, 1)
-    assert session.cas(key, None, {"é": 1})
-    assert session.get(key) == {"é": 1}
-    assert [session.delete(key), session.delete(key)] == [True, False]
-    assert session.cas(key, baton.MISSING, 2**60)
-    assert session.incr(key) == 2**60 + 1
+    keys, key = keys_of(connect().session(f"{session_id}/ü ?#%41")), "a/../b ?#%41"
+    keys.put(key, None, open=True)
+    assert keys.get(key, "default") is None
+    assert keys.get("a/../b ?#A", "default") == "default"
+    assert not keys.cas(key, baton.MISSING, 1)
+    assert keys.cas(key, None, {"é": 1})
+    assert keys.get(key) == {"é": 1}
+    assert [keys.delete(key), keys.delete(key)] == [True, False]
+    assert keys.cas(key, baton.MISSING, 2**60)
+    assert keys.incr(key) == 2**60 + 1
 
 
 def test_typed_errors(connect, session, session_id):
@@ -97,7 +101,7 @@ def test_invalid_arguments(session):
         with pytest.raises(ValueError):
             session.call("add", **arguments)
     with pytest.raises(ValueError):
-        session.delete("..")  # would close the session
+        keys_of(session).delete("..")  # would close the session
     assert session.query("count") == 0
 
 
@@ -105,7 +109,7 @@ def test_settings(cluster, monkeypatch, session_id):
     monkeypatch.setenv("BATON_NODES", " , ".join(cluster.urls) + "/,")
     monkeypatch.setenv("BATON_TOKEN", cluster.token + "\n")
     with baton.BackEnd() as client:
-        assert client.session(session_id).incr("n", open=True) == 1
+        assert baton.Keys(client.session(session_id)).incr("n", open=True) == 1
     for settings in [
         {"nodes": []},
         {"nodes": "127.0.0.1:7400"},

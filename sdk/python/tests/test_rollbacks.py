@@ -153,7 +153,7 @@ async def test_older_app_edits_moves_deletes_unread_and_closes():
 
     async def close(tx):
         tx.state.order = None
-        tx.close()
+        tx.destroy()
 
     await old.call(session, move)
     assert session.items(raw) == {"b": {**ORDER, "cents": 8}}

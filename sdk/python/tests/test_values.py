@@ -635,8 +635,8 @@ def test_client_refuses_before_it_sends():
         for request in [
             lambda: session.call("add", Order(item=Noted(sku="a"))),
             lambda: session.call("add", {1: 1, "1": 2}),
-            lambda: session.put("key", SecretStr(KEY)),
-            lambda: session.cas("key", 1, (1, 2)),
+            lambda: baton.Keys(session).put("key", SecretStr(KEY)),
+            lambda: baton.Keys(session).cas("key", 1, (1, 2)),
         ]:
             with pytest.raises(ValueError, match="come back"):
                 request()

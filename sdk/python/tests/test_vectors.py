@@ -76,7 +76,7 @@ async def stop(tx):
 
 @counter.call
 async def close(tx):
-    tx.close()
+    tx.destroy()
 
 
 @counter.call

@@ -10,12 +10,12 @@ from baton.testing import TestSession
 
 def blocking(session: baton.Session) -> int:
     session.call("add", opn=True)  # type: ignore[call-arg]
-    session.incr("n", "1")  # type: ignore[arg-type]
-    return session.incr("n", by=2)
+    baton.Keys(session).incr("n", "1")  # type: ignore[arg-type]
+    return baton.Keys(session).incr("n", by=2)
 
 
-async def awaitable(session: baton.AsyncSession) -> str:
-    session.close()  # type: ignore[unused-coroutine]
+async def awaitable(session: baton.AsyncBackEndSession) -> str:
+    session.destroy()  # type: ignore[unused-coroutine]
     return await session.open_token(ttl=60)
 
 

@@ -1,8 +1,22 @@
 // The client for back ends. It imports the bundle of client.ts, so that a program has only one class BatonError.
-import { BaseClient, type ClientOptions, type Revoked, type RevokeOptions, Session } from './client.js'
+import { BaseClient, type ClientOptions, type CreateOptions, type RequestOptions, Session, type TicketOptions } from './client.js'
+import type { Shared } from './client/session.js'
+import type { AnyType } from './client/types.js'
+import { refuseEmpty } from './client/values.js'
 import { Owners } from './owners.js'
 
-export { BatonError, narrow, Session } from './client.js'
+export { BatonError, Keys, narrow, Session } from './client.js'
+
+export interface RevokeOptions extends RequestOptions {
+  /** How long the revocation is kept: at least the life of your credentials. By default an operator must lift it. */
+  forSeconds?: number
+}
+
+/** The number of clients that were disconnected, and the nodes that have yet to learn of the revocation. */
+export interface Revoked {
+  clients: number
+  unreachable: string[]
+}
 
 export interface BackEndOptions extends ClientOptions {
   /** The URLs of some nodes or of a proxy, as a list or separated by commas. The default is BATON_NODES. List all nodes, and calls go straight to their session's owner. */
@@ -37,6 +51,20 @@ export class BackEnd extends BaseClient {
     super(nodes, { token }, options)
     this.#token = token
     this.shared.http.router = new Owners(this.shared.http.nodes)
+    this.shared.Handle = BackEndSession
+  }
+
+  /** Returns a handle of a session, without a request. With `open`, its calls open a missing session. */
+  override session<T extends AnyType = AnyType>(id: string, options?: { open?: boolean }): BackEndSession<T> {
+    return super.session<T>(id, options) as BackEndSession<T>
+  }
+
+  /** Creates a session of a type, with a generated id such as `doc:~3f9a…`. The handle has the session's `ticket`. */
+  override create<T extends AnyType = AnyType>(type: string, options?: CreateOptions): Promise<BackEndSession<T>>
+  /** Creates a session with a `ticket`. It fails with `session_exists` if the id is in use. */
+  override create<T extends AnyType = AnyType>(options?: TicketOptions): Promise<BackEndSession<T>>
+  override create(type?: string | TicketOptions, options?: CreateOptions): Promise<Session> {
+    return typeof type === 'string' ? super.create(type, options) : super.create(type)
   }
 
   /**
@@ -48,5 +76,45 @@ export class BackEnd extends BaseClient {
       identity,
       for_s: options.forSeconds,
     })
+  }
+}
+
+/** A back end's handle of one session. It can also let users in and out. */
+export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
+  readonly #opens: boolean
+
+  constructor(shared: Shared, id: string, access: { token?: string; ticket?: string; open?: boolean }) {
+    super(shared, id, access)
+    this.#opens = access.open ?? false
+  }
+
+  /** Returns a token that only listens, and the URL for an EventSource. It lasts 900 seconds by default, and at most 3,600. */
+  async listenToken(
+    options: RequestOptions & { ttlSeconds?: number; open?: boolean } = {},
+  ): Promise<{ token: string; url: string; expiresInSeconds: number }> {
+    const path = options.open || this.#opens ? '/listen-tokens?open' : '/listen-tokens'
+    const { reply, node } = await Session.post(this, path, { ttl_s: options.ttlSeconds }, options)
+    return { token: reply.token, url: node + reply.url, expiresInSeconds: reply.expires_in_s }
+  }
+
+  /**
+   * Returns credentials for a page: they name `identity` in this session, and let the page open it once. They last 600
+   * seconds by default, and at most a day. It needs an API token with the permission `close`, and at least `permission`.
+   */
+  async openToken(
+    options: RequestOptions & {
+      identity?: string
+      permission?: 'listen' | 'call' | 'close' | 'internal'
+      ttlSeconds?: number
+    } = {},
+  ): Promise<string> {
+    refuseEmpty(options, 'identity', 'permission')
+    const body = { identity: options.identity, permission: options.permission, ttl_s: options.ttlSeconds }
+    return (await Session.post(this, '/open-tokens', body, options)).reply.token
+  }
+
+  /** Is the back end's `revoke` for this id alone. It needs an API token with the permission `close`. */
+  async revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> {
+    return (await Session.post(this, '/revocations', { identity, for_s: options.forSeconds }, options)).reply
   }
 }

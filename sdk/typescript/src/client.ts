@@ -8,6 +8,7 @@ import { readTicket } from './client/values.js'
 export { BaseClient, type ClientOptions, type ListedSession, type TagOptions } from './client/base.js'
 export type { State } from './client/attachment.js'
 export { BatonError } from './client/errors.js'
+export { Keys } from './client/keys.js'
 export type { Credentials } from './client/login.js'
 export type { Membership } from './client/page.js'
 export {
@@ -15,8 +16,6 @@ export {
   type FollowOptions,
   type JoinOptions,
   type RequestOptions,
-  type Revoked,
-  type RevokeOptions,
   Session,
   type TicketOptions,
   type WriteOptions,

@@ -198,7 +198,7 @@ export interface TxMembers<S, D extends Declared = Undeclared>
    */
   setListing(listing: Listing): void
   /** Deletes the session. */
-  close(): void
+  destroy(): void
 }
 
 /** How a session appears in `client.list`. Beyond its limits, the request fails with `too_many` or `value_too_large`. */

@@ -136,6 +136,30 @@ export interface Declarations<
   tasks: InputsOf<Inputs, Tasks>
 }
 
+type PartOf<Data, Name, Default> = Name extends keyof Data ? Data[Name] : Default
+type ValuesOf<Data, Name> = Name extends keyof Data ? { [Key in keyof Data[Name]]: Accepted<Data[Name][Key]> } : any
+
+/**
+ * The `tx` of a handler in another file. `Data` is the type of an object with the definition's `state`, `collections`, `topics`,
+ * `signals` and `memory`, or some of them: `defineSession({ ...data, calls })` and `TxOf<typeof data>`. It cannot come from the
+ * session type itself, because that depends on the handlers. Alarms, tasks and streams are not checked.
+ */
+export type TxOf<Data> = Tx<
+  PartOf<Data, 'state', {}>,
+  PartOf<Data, 'collections', {}>,
+  {
+    topics: ValuesOf<Data, 'topics'>
+    signals: ValuesOf<Data, 'signals'>
+    memory: Data extends { memory: (view: never) => infer M } ? Awaited<M> : any
+    alarms: any
+    tasks: any
+    streams: any
+  }
+>
+
+/** The `view` of a query in another file. `Data` is as for `TxOf`. */
+export type ViewOf<Data> = View<PartOf<Data, 'state', {}>, PartOf<Data, 'collections', {}>>
+
 /** The part of a definition that says how long its sessions live. */
 export interface Lifetime {
   /**
@@ -167,6 +191,7 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
   /**
    * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. It runs when the
    * object is first used, and again after a crash, a deploy, a move or an idle time. Put it before the handlers, so that the compiler knows its type in them.
+   * When the app drops the object, it calls its `Symbol.dispose` or `Symbol.asyncDispose`, if it has one.
    */
   memory?: (view: View<Or<S, {}>, Or<C, {}>>) => M | Promise<M>
 }
@@ -233,8 +258,6 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
    * changes of ticks and signals, it also runs before a planned move, before the app leaves, and before the last member's `onLeave`.
    */
   saveMemory?: (tx: Tx<S, C, D>) => unknown
-  /** Releases what a memory holds, such as timers and native objects. It runs once for each result of `memory`, when the app drops it. */
-  freeMemory?: (memory: D['memory']) => unknown
 }
 
 export type DeclaredBy<
@@ -341,12 +364,13 @@ export class SessionType<T extends Types = Types> {
   readonly signalHandlers: ReadonlyMap<string, SignalHandler<Live, unknown>>
   readonly memory: ((view: View<any>) => unknown) | undefined
   readonly saveMemory: ((tx: Tx<any>) => unknown) | undefined
-  readonly freeMemory: ((memory: unknown) => unknown) | undefined
   readonly tick: { hz: number; run: (live: Live) => unknown } | undefined
   readonly logins: LoginHooks<any, any>
   readonly beforeHandler: ((tx: Tx<any>) => void) | undefined
 
   constructor(definition: Record<string | symbol, any>) {
+    if (definition.freeMemory !== undefined)
+      throw new TypeError('freeMemory was removed: give the result of memory a method [Symbol.dispose]')
     this.ttlSeconds = definition.ttlSeconds
     this.shape = new StateShape(definition.state ?? {})
     this.stateVersion = definition.stateVersion ?? 0
@@ -368,7 +392,6 @@ export class SessionType<T extends Types = Types> {
     this.signalHandlers = indexHandlers('signal', definition.onSignal)
     this.memory = definition.memory
     this.saveMemory = definition.saveMemory
-    this.freeMemory = definition.freeMemory
     this.tick = definition.tick
     this.logins = loginHooksOf(definition)
     this.beforeHandler = definition[beforeHandler]
@@ -395,12 +418,10 @@ export class SessionType<T extends Types = Types> {
   }
 
   #checkLiveCode(): void {
-    const { memory, saveMemory, freeMemory, tick } = this
+    const { memory, saveMemory, tick } = this
     if (memory !== undefined && typeof memory !== 'function') throw new TypeError('memory is not a function')
     if (saveMemory !== undefined && (typeof saveMemory !== 'function' || !memory))
       throw new TypeError('saveMemory must be a function, and needs memory')
-    if (freeMemory !== undefined && (typeof freeMemory !== 'function' || !memory))
-      throw new TypeError('freeMemory must be a function, and needs memory')
     if (tick !== undefined && !(tick.hz > 0 && tick.hz <= 120 && typeof tick.run === 'function'))
       throw new TypeError('tick needs a function run, and hz of up to 120')
     for (const name of this.signalHandlers.keys()) {
@@ -429,7 +450,7 @@ export class SessionType<T extends Types = Types> {
 const reservedNames = new Set(
   (
     'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
-    'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint output call ' +
+    'memory peekMemory sendSignal members startTask cancelTask expel destroy key attempt idempotencyKey resume emit checkpoint output call ' +
     'stream streams setListing shortenTTL'
   ).split(' '),
 )

@@ -213,12 +213,12 @@ export class Dispatcher {
         }
         onEnd?.()
       },
-      type.memory && run.kind !== 'query' ? this.#leaseMemory(type, run) : undefined,
+      type.memory && run.kind !== 'query' ? this.#leaseMemory(run) : undefined,
     )
   }
 
-  #leaseMemory(type: SessionType, run: RunMessage): Memory {
-    const lease = this.runtime.memories.lease(type, run, this.outbox)
+  #leaseMemory(run: RunMessage): Memory {
+    const lease = this.runtime.memories.lease(run, this.outbox)
     this.#leases.set(run.id, lease)
     return lease.memory
   }

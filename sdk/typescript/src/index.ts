@@ -29,7 +29,7 @@ export type {
   View,
 } from './context.js'
 export { call, defineSession, query, task } from './define.js'
-export type { SessionType } from './define.js'
+export type { SessionType, TxOf, ViewOf } from './define.js'
 export { AppError, PermanentError } from './errors.js'
 export type { Applicant, Claims, Login, LoginHooks, Permission } from './login.js'
 export { type Schema, shape } from './schema.js'

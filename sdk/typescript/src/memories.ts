@@ -1,4 +1,3 @@
-import type { SessionType } from './define.js'
 import { type LossReason, Memory, minBytes } from './memory.js'
 import type { FreeMessage } from './protocol.js'
 import type { Logger } from './serve.js'
@@ -51,8 +50,8 @@ export class Memories {
   }
 
   /** Returns the memory for a run. Each owner of a session has its own, so that a former owner cannot disturb the present one. */
-  lease(type: SessionType, work: Work, link: object): Lease {
-    const entry = this.#use(type, work, link)
+  lease(work: Work, link: object): Lease {
+    const entry = this.#use(work, link)
     entry.users++
     return {
       memory: entry.memory,
@@ -64,8 +63,8 @@ export class Memories {
   }
 
   /** Is `lease` for a room. It returns undefined if the memories that are in use have used up the bytes. */
-  leaseForRoom(type: SessionType, work: Work, link: object): Lease | undefined {
-    const { memory, release } = this.lease(type, work, link)
+  leaseForRoom(work: Work, link: object): Lease | undefined {
+    const { memory, release } = this.lease(work, link)
     if (this.#bytes - memory.bytes >= this.maxBytes) return void release()
     this.#bytes += minBytes // for a memory that is yet to be built
     return {
@@ -109,12 +108,12 @@ export class Memories {
     return this.#losses.length === 0 ? undefined : JSON.stringify(this.#losses.splice(0))
   }
 
-  #use(type: SessionType, work: Work, link: object): Entry {
+  #use(work: Work, link: object): Entry {
     const key = keyOf(work),
       orphan = this.#orphans.get(work.session)
     if (orphan && orphan.key !== key) this.#drop(orphan, 'owner_lost')
     this.#orphans.delete(work.session)
-    const entry = this.#all.get(key) ?? this.#newEntry(type, key, work.session, link)
+    const entry = this.#all.get(key) ?? this.#newEntry(key, work.session, link)
     entry.link = link
     entry.end = undefined
     this.#all.delete(key)
@@ -123,9 +122,9 @@ export class Memories {
     return entry
   }
 
-  #newEntry(type: SessionType, key: string, session: string, link: object): Entry {
+  #newEntry(key: string, session: string, link: object): Entry {
     const name = JSON.stringify(session)
-    const logFailure = (thrown: unknown) => this.log.error(`baton: freeMemory of ${name} threw:`, thrown)
+    const logFailure = (thrown: unknown) => this.log.error(`baton: disposing of the memory of ${name} threw:`, thrown)
     const memory: Memory = new Memory({
       maxBytes: this.maxBytes,
       queues: this.#queues,
@@ -139,7 +138,7 @@ export class Memories {
         )
       },
       lost: reason => this.#recordLoss(session, reason),
-      free: value => callFreeMemory(type, value, logFailure),
+      free: value => dispose(value, logFailure),
     })
     return { key, session, memory, users: 0, link }
   }
@@ -178,10 +177,11 @@ function keyOf({ session, epoch }: Work): string {
   return `${epoch} ${session}`
 }
 
-/** Calls the hook `freeMemory` of a type, if it has one. */
-function callFreeMemory(type: SessionType, value: unknown, onError: (thrown: unknown) => void): void {
+/** Lets a memory release what it holds, if it has a method for that. */
+function dispose(value: any, onError: (thrown: unknown) => void): void {
   try {
-    Promise.resolve(type.freeMemory?.(value)).catch(onError)
+    const method = value?.[Symbol.asyncDispose] ?? value?.[Symbol.dispose]
+    Promise.resolve(method?.call(value)).catch(onError)
   } catch (thrown) {
     onError(thrown)
   }

@@ -29,7 +29,7 @@ export class Rooms {
   start(message: RoomMessage, type: SessionType | undefined): void {
     const { id, session } = message,
       { memories, clock, ticker, log, onRoomError } = this.runtime,
-      held = type && memories.leaseForRoom(type, message, this.outbox)
+      held = type && memories.leaseForRoom(message, this.outbox)
     if (!held) return this.outbox.send(`{"type":"busy","id":${id}}`)
     const calls: Hosted['calls'] = []
     let loggedAt = -Infinity

@@ -253,7 +253,7 @@ export class Transaction implements TxMembers<object> {
     this.#effects.listing = withMember(fields, 'summary', encodeForClients(summary, 'the summary'))
   }
 
-  close(): void {
+  destroy(): void {
     this.#checkWritable()
     this.#effects.close = true
   }

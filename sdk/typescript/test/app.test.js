@@ -81,7 +81,7 @@ test('the cache holds the values of put, and a kept tx cannot change them', asyn
   kept.state.items.push(1)
   for (const use of [
     () => kept.push('late'),
-    () => kept.close(),
+    () => kept.destroy(),
     () => {
       kept.state.items = []
     },

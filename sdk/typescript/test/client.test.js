@@ -6,7 +6,7 @@ import { createServer } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { backEnd } from 'baton-sdk/backend'
-import { BatonError, connect } from 'baton-sdk/client'
+import { BatonError, connect, Keys } from 'baton-sdk/client'
 
 /** Starts three servers. The nth request, at whichever server, gets the nth response; the last is repeated. */
 async function script(t, responses, options) {
@@ -76,7 +76,7 @@ test('a refusal is typed, and is not retried', async t => {
     retryable: false,
     idempotencyKey: 'k',
   })
-  await assert.rejects(session.delete('..'), TypeError)
+  await assert.rejects(new Keys(session).delete('..'), TypeError)
   await assert.rejects(session.call('add', NaN), TypeError)
   assert.equal(requests.length, 1)
 })
@@ -106,7 +106,7 @@ test('the retries of a create with a type have one random key, from which the no
 test('the retries of an open or a close have its key', async t => {
   const { client, session, requests } = await script(t, [reset, json(201, { ticket: 'T' }), reset, json(204)])
   await client.create({ id: 's' })
-  await session.close()
+  await session.destroy()
   const [open, , close] = requests.map(r => r.headers['idempotency-key'])
   assert.ok(open && close && open !== close)
   assert.deepEqual(

@@ -45,7 +45,7 @@ export const counter = defineSession({
       tx.cancelAlarm('tick')
       return tx.cancelTask('sum', { key: 'a' })
     },
-    close: tx => tx.close(),
+    close: tx => tx.destroy(),
     async note(tx, text) {
       const number = tx.notes.append(text)
       const { items } = await tx.notes.read({ limit: 2, reverse: true })

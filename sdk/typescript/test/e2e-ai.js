@@ -130,7 +130,7 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await assert.rejects(backEnd.session(viewer.id).query('title'), { code: 'unknown_session' })
     await ask(openTab(t, 'viewed'), 'p', ['P'])
     await show([viewer], 'ready', 'p', '|P')
-    await backEnd.session(viewer.id).close()
+    await backEnd.session(viewer.id).destroy()
     await show([viewer], 'ready')
     await ask(viewer, 'q', ['Q'])
     await show([viewer], 'ready', 'q', '|Q')

@@ -156,7 +156,7 @@ export async function checkLogins(t, cluster, baton) {
     const runs = titleRuns
     hook.last.refresh()
     await untilEqual(() => titleRuns > runs, true)
-    await other.close()
+    await other.destroy()
     await want('quiet?', 'session_closed')
   })
 

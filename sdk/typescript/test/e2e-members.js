@@ -147,7 +147,9 @@ export async function checkMembers(t, nodes, baton) {
   await t.test('only its tab reads a private push', async () => {
     const { room, page } = await openRoom('room:private'),
       [a, b] = [page(), page()]
-    const { url } = await a.listenToken()
+    const headers = { authorization: `Bearer ${a.ticket}` }
+    const issued = await fetch(`${nodes[0]}/v1/sessions/${a.id}/listen-tokens`, { method: 'POST', headers })
+    const url = nodes[0] + (await issued.json()).url
     const leaves = await Promise.all([a.join(), b.join()])
     const { tab } = await a.query('who')
     await a.call('note', 'over HTTP', { idempotencyKey: 'k' })

@@ -78,7 +78,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   for (const name of ['counter.js', 'library.js', 'e2e-app.js'])
     cpSync(repo(`sdk/typescript/test/${name}`), join(folder, name))
   run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', '--no-fund', join(dir, archive))
-  const { connect } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/client.js')))
+  const { connect, Keys } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/client.js')))
   const { backEnd } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/backend.js')))
 
   const metrics = await freeAddress()
@@ -231,8 +231,8 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.equal(await page.call('add', 1), 3)
     await assert.rejects(page.call('crash'), { code: 'handler_error', message: /^the handler has failed; the logs/ })
     await assert.rejects(page.call('reset'), { code: 'permission_denied' })
-    await assert.rejects(page.put('count', 9), { code: 'permission_denied' })
-    await session.put('count', 9)
+    await assert.rejects(new Keys(page).put('count', 9), { code: 'permission_denied' })
+    await new Keys(session).put('count', 9)
     assert.equal(await page.call('get'), 3)
     await session.call('reset')
     assert.equal(await page.query('get'), 0)
@@ -241,17 +241,18 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.deepEqual([await nextValue(pushes, 'count'), await nextValue(pushes, 'count')], [2, 3])
     await session.call('close')
     assert.equal((await pushes.next()).done, true)
-    await session.close()
+    await session.destroy()
   })
 
   await t.test('keys and listen tokens', async t => {
     const { session } = await follow(t, 'plain')
+    const keys = new Keys(session)
     assert.deepEqual(
-      [await session.get('a/b'), await session.cas('a/b', undefined, [1]), await session.cas('a/b', [2], 3)],
+      [await keys.get('a/b'), await keys.cas('a/b', undefined, [1]), await keys.cas('a/b', [2], 3)],
       [undefined, true, false],
     )
     assert.deepEqual(
-      [await session.get('a/b'), await session.incr('n', 2), await session.delete('n'), await session.delete('n')],
+      [await keys.get('a/b'), await keys.incr('n', 2), await keys.delete('n'), await keys.delete('n')],
       [[1], 2, true, false],
     )
     const response = await fetch((await session.listenToken({ ttlSeconds: 60 })).url)
@@ -264,19 +265,20 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
       page = await connect({ nodes }).create()
     t.after(() => {
       stop.abort()
-      return page.close()
+      return page.destroy()
     })
     for (const session of [page, client.session(page.id)]) {
+      const keys = new Keys(session)
       assert.deepEqual(
-        [await session.get('a/b'), await session.cas('a/b', undefined, [1]), await session.cas('a/b', [2], 3)],
+        [await keys.get('a/b'), await keys.cas('a/b', undefined, [1]), await keys.cas('a/b', [2], 3)],
         [undefined, true, false],
       )
       assert.deepEqual(
-        [await session.get('a/b'), await session.incr('n', 2), await session.delete('n'), await session.delete('n')],
+        [await keys.get('a/b'), await keys.incr('n', 2), await keys.delete('n'), await keys.delete('n')],
         [[1], 2, true, false],
       )
-      await session.put('a/b', null)
-      assert.deepEqual([await session.get('a/b'), await session.delete('a/b')], [null, true])
+      await keys.put('a/b', null)
+      assert.deepEqual([await keys.get('a/b'), await keys.delete('a/b')], [null, true])
       const large = new Uint8Array(600_000).fill(255)
       assert.deepEqual(
         [

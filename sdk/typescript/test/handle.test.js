@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
 import { readFileSync } from 'node:fs'
-import { connect } from 'baton-sdk/client'
+import { connect, Keys } from 'baton-sdk/client'
 import { accept, ATTACH, DETACH, net, pass, REQUEST, settled, until } from './fake-nodes.js'
 
 const SIGNAL = 14,
@@ -334,7 +334,7 @@ test('an integer that a number would round is a bigint', async () => {
     guest.send(reply((await guest.receive(REQUEST))[1], text))
     assert.deepEqual(await call, want)
   }
-  await assert.rejects(session.incr('n', 2 ** 53), TypeError)
+  await assert.rejects(new Keys(session).incr('n', 2 ** 53), TypeError)
 })
 
 test('a client ends if its first two attaches are admitted as different users', async () => {

@@ -17,6 +17,7 @@ const game = defineSession({
   authorize: () => 'call',
   memory({ session, state }) {
     const world = { session, build: randomUUID(), time: state.time, marks: [...state.marks] }
+    world[Symbol.dispose] = () => report('free', world)
     report('build', world)
     return world
   },
@@ -24,7 +25,6 @@ const game = defineSession({
     tx.state.time = tx.memory.time
     tx.state.marks = tx.memory.marks
   },
-  freeMemory: world => report('free', world),
   tick: {
     hz: 50,
     run({ memory }) {
@@ -44,7 +44,7 @@ const game = defineSession({
       throw new AppError('spoiled')
     },
     end(tx) {
-      tx.close()
+      tx.destroy()
     },
   },
   queries: { saved: view => ({ ...view.state, members: view.members.length }) },

@@ -192,7 +192,7 @@ test('a cached viewer cannot reopen a deleted generated id, even with open', asy
   const { id } = await logIn(t, 'ada').create('room')
   assert.match(id, /^room:~[0-9a-f]{32}$/)
   await logIn(t, 'bob').session(id).query('here')
-  await world.backEnd.session(id).close()
+  await world.backEnd.session(id).destroy()
   for (const reopen of [
     () => logIn(t, 'bob').session(id, open).join(),
     () => logIn(t, 'ada').session(id, open).call('say', 1, { idempotencyKey: 'k' }),

@@ -251,7 +251,11 @@ test('after the loss of its window a page repeats its queries, but no call that 
 test('a move takes the calls along', async () => {
   const { session, a } = await joined(),
     states = []
-  session.onstate = ({ is, node, planned }) => states.push([is, node, planned])
+  let seen = session.state
+  session.watch(state => {
+    if (state !== seen) states.push([state.is, state.node, state.planned])
+    seen = state
+  })
   a.send(pivot)
   ;(await accept(ATTACH)).end(bye('retry')) // the relay's connection was to a former process
   const b = await accept(ATTACH)
@@ -665,7 +669,7 @@ test('bytes are sent as they are, and values that JSON would lose are refused', 
   assert.deepEqual(a.frames, [])
 })
 
-test('an error in onstate is reported, and the client goes on', async t => {
+test('an error in a watcher is reported, and the client goes on', async t => {
   const { session, a } = await joined(),
     errors = []
   t.mock.method(globalThis, 'queueMicrotask', f =>
@@ -673,11 +677,12 @@ test('an error in onstate is reported, and the client goes on', async t => {
       .then(f)
       .catch(e => errors.push(e.name)),
   )
-  session.onstate = state => state.node.toUpperCase()
+  assert.throws(() => (session.onstate = () => {}), /use session.watch/)
+  session.watch(state => state.node.toUpperCase())
   a.socket.drop()
   ;(await accept(ATTACH)).send(attached('b', 6))
   await until(() => session.state.is === 'live')
-  assert.deepEqual(errors, ['TypeError'])
+  assert.deepEqual(new Set(errors), new Set(['TypeError']))
   assert.notEqual(String(session), '[object Object]', 'Vue would wrap it in a proxy')
 })
 

@@ -275,9 +275,12 @@ test('each memory is freed once, when nothing uses it any more', async t => {
     { peer, app, lines } = await connectApp(
       t,
       counter([], {
-        freeMemory(memory) {
-          freed.push(memory.n)
-        },
+        memory: view => ({
+          n: view.state.n,
+          [Symbol.dispose]() {
+            freed.push(this.n)
+          },
+        }),
       }),
     )
   await host(peer)
@@ -291,6 +294,7 @@ test('each memory is freed once, when nothing uses it any more', async t => {
   assert.ok(!lines.some(line => line.includes('has lost')), 'a closed session loses nothing')
   await app.close()
   assert.deepEqual(freed, [6, 5, 9])
+  assert.throws(() => counter([], { freeMemory() {} }), /Symbol.dispose/)
 })
 
 /** A list, and a memory that is built from its first page. */

@@ -39,7 +39,7 @@ const transactionActions = {
   onExpiry: (tx, program) => (tx.state.hooks.expiry = program),
   onJoin: (tx, program) => (tx.state.hooks.join = program),
   logMembers: tx => tx.state.log.push(`members: ${tx.members.map(member => member.id).join(' ')}`),
-  close: tx => tx.close(),
+  close: tx => tx.destroy(),
 }
 
 const taskActions = {

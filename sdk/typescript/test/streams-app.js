@@ -83,6 +83,10 @@ class Library {
       setTimeout(() => [text, 'after'].forEach(message => socket.send(message)))
     }
   }
+
+  [Symbol.dispose]() {
+    for (const socket of this.sockets) socket.close()
+  }
 }
 
 const board = defineSession({
@@ -91,7 +95,6 @@ const board = defineSession({
   state: { ends: [] },
   memory: () => new Library(),
   saveMemory() {},
-  freeMemory: library => library.sockets.forEach(socket => socket.close()),
   streams: {
     sync: {
       inMemory: true,

@@ -235,7 +235,7 @@ const table = defineSession({
       // @ts-expect-error: wrong input
       tx.setAlarm('turn', { afterMs: 1, input: round })
     },
-    daily: tx => tx.close(),
+    daily: tx => tx.destroy(),
   },
   tasks: {
     rate: task(async (t, players) => players.length + (await t.state()).round, {

@@ -9,9 +9,9 @@ process.on('uncaughtException', error => {
 
 const [node, id] = process.argv.slice(1)
 const source = await (await fetch(`${node}/baton.js`)).text()
-const { connect } = await import(`data:text/javascript,${encodeURIComponent(source)}`)
+const { connect, Keys } = await import(`data:text/javascript,${encodeURIComponent(source)}`)
 const client = connect({ nodes: [node] })
 const options = { disposable: false, ttlSeconds: 60 }
 const session = client.create ? await client.create({ id, ...options }) : client.session(id)
 await (client.create ? session.join() : session.open(options)) // the client of 0.3 has no create
-for await (const _ of createInterface({ input: process.stdin })) console.log(await session.incr('count'))
+for await (const _ of createInterface({ input: process.stdin })) console.log(await new Keys(session).incr('count'))

@@ -103,7 +103,7 @@ func (s *Sessions) Close() {
 				return err
 			}
 		}
-		return session.Close(ctx)
+		return session.Destroy(ctx)
 	})
 	for _, client := range s.clients {
 		_ = client.Close()

@@ -152,7 +152,7 @@ func (g *growBench) openWriter(ctx context.Context, client *baton.Client, follow
 		if err != nil || s.Owner().Name == follower {
 			return s, err
 		}
-		if err := s.Close(ctx); err != nil {
+		if err := s.Destroy(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -43,7 +43,7 @@ var abuses = map[string]abuse{
 		if err != nil {
 			return err
 		}
-		return s.Close(ctx)
+		return s.Destroy(ctx)
 	}},
 }
 

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { Centrifuge } from 'centrifuge'
 import { io } from 'socket.io-client'
 import { WebSocket } from 'ws'
-import { connect } from '../../../internal/gateway/web/jsclient/baton.mjs'
+import { connect, Keys } from '../../../internal/gateway/web/jsclient/baton.mjs'
 import { Cluster, freePort } from '../../web/cluster.mjs'
 
 /** The program that main.go makes. */
@@ -110,9 +110,9 @@ export class Baton {
     }
     listen().catch(() => {}) // the cluster has stopped
     return {
-      say: n => Promise.all([s.call('kv.push', n), s.incr('said')]),
-      count: () => s.get('said'),
-      leave: () => s.close(),
+      say: n => Promise.all([s.call('kv.push', n), new Keys(s).incr('said')]),
+      count: () => new Keys(s).get('said'),
+      leave: () => s.destroy(),
     }
   }
   async deploy() {

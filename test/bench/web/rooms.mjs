@@ -172,7 +172,7 @@ async function playGames(baton, type, games) {
     }
   }
   const result = await measure({ ...baton, counts, senders, rate: 5 })
-  for (const session of sessions) await session.close()
+  for (const session of sessions) await session.destroy()
   return result
 }
 

@@ -5,7 +5,7 @@ with baton.BackEnd() as client:  # reads BATON_NODES and BATON_TOKEN
 """
 
 from ._app import App, serve
-from ._client import AsyncBackEnd, AsyncClient, AsyncSession, BackEnd, Client, Session
+from ._client import AsyncBackEnd, AsyncBackEndSession, AsyncClient, AsyncKeys, AsyncSession, BackEnd, BackEndSession, Client, Keys, Session
 from ._collections import List, Map
 from ._context import Applicant, Fence, Login, NewSession, Output, Page, Reader, Task, TaskProgress, Tx, View
 from ._errors import (
@@ -33,9 +33,12 @@ __all__ = [
     "Applicant",
     "ApplicationError",
     "AsyncBackEnd",
+    "AsyncBackEndSession",
     "AsyncClient",
+    "AsyncKeys",
     "AsyncSession",
     "BackEnd",
+    "BackEndSession",
     "BatonError",
     "Caller",
     "Client",
@@ -46,6 +49,7 @@ __all__ = [
     "HandlerError",
     "InvalidRequestError",
     "KeyReusedError",
+    "Keys",
     "List",
     "ListedSession",
     "ListenToken",

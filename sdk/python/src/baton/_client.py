@@ -83,13 +83,18 @@ class _BackEnd(_ClientBase[C]):
         super().__init__(Cluster(nodes, TokenAccess(token), timeout, attempt_timeout, verify), verify)
 
 
-class _SessionBase(Generic[C]):
-    def __init__(self, connections: C, cluster: Cluster, id: str) -> None:
+class _Handle(Generic[C]):
+    def __init__(self, id: str, connections: C, operations: SessionOperations) -> None:
         self.id = id
+        self._connections: C = connections
+        self._operations = operations
+
+
+class _SessionBase(_Handle[C]):
+    def __init__(self, connections: C, cluster: Cluster, id: str) -> None:
+        super().__init__(id, connections, SessionOperations(cluster, id))
         #: Gives a page access to the session. Only a handle from `create` may have it.
         self.ticket: str | None = None
-        self._connections: C = connections
-        self._operations = SessionOperations(cluster, id)
 
     def _adopt(self, created: Created) -> Self:
         self.ticket = created.ticket
@@ -142,11 +147,11 @@ async def _run_async(connections: AsyncConnections, access: Access, operation: O
 
 def _blocking(
     begin: Callable[Concatenate[SessionOperations, P], Operation[T]],
-) -> Callable[Concatenate["Session", P], T]:
-    """Turns a method of SessionOperations into a method of Session."""
+) -> Callable[Concatenate[_Handle[Connections], P], T]:
+    """Turns a method of SessionOperations into a method of a blocking handle."""
 
     @functools.wraps(begin)
-    def run(session: "Session", /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def run(session: _Handle[Connections], /, *args: P.args, **kwargs: P.kwargs) -> T:
         cluster = session._operations.cluster
         cluster.starts.wait(session.id, cluster.time_limit(cast(float | None, kwargs.get("timeout"))))
         return _run(session._connections, cluster.access, begin(session._operations, *args, **kwargs))
@@ -156,11 +161,11 @@ def _blocking(
 
 def _awaitable(
     begin: Callable[Concatenate[SessionOperations, P], Operation[T]],
-) -> Callable[Concatenate["AsyncSession", P], Coroutine[Any, Any, T]]:
-    """Turns a method of SessionOperations into a method of AsyncSession."""
+) -> Callable[Concatenate[_Handle[AsyncConnections], P], Coroutine[Any, Any, T]]:
+    """Turns a method of SessionOperations into a method of a handle for asyncio."""
 
     @functools.wraps(begin)
-    async def run(session: "AsyncSession", /, *args: P.args, **kwargs: P.kwargs) -> T:
+    async def run(session: _Handle[AsyncConnections], /, *args: P.args, **kwargs: P.kwargs) -> T:
         cluster = session._operations.cluster
         await cluster.starts.wait_async(session.id, cluster.time_limit(cast(float | None, kwargs.get("timeout"))))
         return await _run_async(session._connections, cluster.access, begin(session._operations, *args, **kwargs))
@@ -171,18 +176,10 @@ def _awaitable(
 class Session(_SessionBase[Connections]):
     """A handle of one session. Its methods raise BatonError, and ValueError or TypeError for an invalid argument."""
 
-    close = _blocking(SessionOperations.close)
+    destroy = _blocking(SessionOperations.destroy)
     call = _blocking(SessionOperations.call)
     query = _blocking(SessionOperations.query)
     snapshot = _blocking(SessionOperations.snapshot)
-    listen_token = _blocking(SessionOperations.listen_token)
-    open_token = _blocking(SessionOperations.open_token)
-    revoke = _blocking(SessionOperations.revoke)
-    get = _blocking(SessionOperations.get)
-    put = _blocking(SessionOperations.put)
-    delete = _blocking(SessionOperations.delete)
-    incr = _blocking(SessionOperations.incr)
-    cas = _blocking(SessionOperations.cas)
 
     def pushes(self, after: Position | None = None) -> Generator[Push | Gap, None, None]:
         """Yields the pushes after a position, each once and in order, and a Gap for lost pushes.
@@ -214,21 +211,34 @@ class Session(_SessionBase[Connections]):
                     delay = reader.end_connection(None)
 
 
+class BackEndSession(Session):
+    """A back end's handle of one session. It can also let users in and out."""
+
+    listen_token = _blocking(SessionOperations.listen_token)
+    open_token = _blocking(SessionOperations.open_token)
+    revoke = _blocking(SessionOperations.revoke)
+
+
+class Keys(_Handle[Connections]):
+    """The built-in keys of a session, which need no handler. Values are JSON. The methods raise what Session.call raises."""
+
+    def __init__(self, session: Session) -> None:
+        super().__init__(session.id, session._connections, session._operations)
+
+    get = _blocking(SessionOperations.get)
+    put = _blocking(SessionOperations.put)
+    delete = _blocking(SessionOperations.delete)
+    incr = _blocking(SessionOperations.incr)
+    cas = _blocking(SessionOperations.cas)
+
+
 class AsyncSession(_SessionBase[AsyncConnections]):
     """Is Session for asyncio. A cancelled write may still take effect; pass your own idempotency key to repeat it."""
 
-    close = _awaitable(SessionOperations.close)
+    destroy = _awaitable(SessionOperations.destroy)
     call = _awaitable(SessionOperations.call)
     query = _awaitable(SessionOperations.query)
     snapshot = _awaitable(SessionOperations.snapshot)
-    listen_token = _awaitable(SessionOperations.listen_token)
-    open_token = _awaitable(SessionOperations.open_token)
-    revoke = _awaitable(SessionOperations.revoke)
-    get = _awaitable(SessionOperations.get)
-    put = _awaitable(SessionOperations.put)
-    delete = _awaitable(SessionOperations.delete)
-    incr = _awaitable(SessionOperations.incr)
-    cas = _awaitable(SessionOperations.cas)
 
     async def pushes(self, after: Position | None = None) -> AsyncGenerator[Push | Gap, None]:
         """Is Session.pushes for `async for`. With contextlib.aclosing, a `break` closes the connection at once."""
@@ -256,12 +266,38 @@ class AsyncSession(_SessionBase[AsyncConnections]):
                     delay = reader.end_connection(None)
 
 
-class _Blocking(_ClientBase[Connections]):
-    _connections_class = Connections
+class AsyncBackEndSession(AsyncSession):
+    """Is BackEndSession for asyncio."""
 
-    def session(self, id: str) -> Session:
+    listen_token = _awaitable(SessionOperations.listen_token)
+    open_token = _awaitable(SessionOperations.open_token)
+    revoke = _awaitable(SessionOperations.revoke)
+
+
+class AsyncKeys(_Handle[AsyncConnections]):
+    """Is Keys for asyncio."""
+
+    def __init__(self, session: AsyncSession) -> None:
+        super().__init__(session.id, session._connections, session._operations)
+
+    get = _awaitable(SessionOperations.get)
+    put = _awaitable(SessionOperations.put)
+    delete = _awaitable(SessionOperations.delete)
+    incr = _awaitable(SessionOperations.incr)
+    cas = _awaitable(SessionOperations.cas)
+
+
+S = TypeVar("S", bound=Session)
+A = TypeVar("A", bound=AsyncSession)
+
+
+class _Blocking(_ClientBase[Connections], Generic[S]):
+    _connections_class = Connections
+    _session_class: type[S]
+
+    def session(self, id: str) -> S:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
-        return Session(self._connections, self._cluster, id)
+        return self._session_class(self._connections, self._cluster, id)
 
     def create(
         self,
@@ -273,7 +309,7 @@ class _Blocking(_ClientBase[Connections]):
         identity: str = NOT_GIVEN,
         secret: bytes | None = None,
         timeout: float | None = None,
-    ) -> Session:
+    ) -> S:
         """Creates a session of a `type`, or with an `id`, and returns its handle.
 
         With a type the id is generated, such as doc:~3f9a…, and nobody can open it again after the session has ended.
@@ -337,12 +373,13 @@ class _Blocking(_ClientBase[Connections]):
         self.close()
 
 
-class _Async(_ClientBase[AsyncConnections]):
+class _Async(_ClientBase[AsyncConnections], Generic[A]):
     _connections_class = AsyncConnections
+    _session_class: type[A]
 
-    def session(self, id: str) -> AsyncSession:
+    def session(self, id: str) -> A:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
-        return AsyncSession(self._connections, self._cluster, id)
+        return self._session_class(self._connections, self._cluster, id)
 
     async def create(
         self,
@@ -354,7 +391,7 @@ class _Async(_ClientBase[AsyncConnections]):
         identity: str = NOT_GIVEN,
         secret: bytes | None = None,
         timeout: float | None = None,
-    ) -> AsyncSession:
+    ) -> A:
         """Is Client.create for asyncio."""
         operation = create(self._cluster, type, id, ttl, shared, identity, secret, timeout)
         created = await _run_async(self._connections, self._cluster.access, operation)
@@ -404,19 +441,25 @@ class _Async(_ClientBase[AsyncConnections]):
         await self.aclose()
 
 
-class Client(_User[Connections], _Blocking):
+class Client(_User[Connections], _Blocking[Session]):
     """The client of one user. The `authorize` of a session's type decides what it may do, and `authorize_open` what it opens.
 
     Threads may share it, and a forked process opens its own connections.
     """
 
+    _session_class = Session
 
-class AsyncClient(_User[AsyncConnections], _Async):
+
+class AsyncClient(_User[AsyncConnections], _Async[AsyncSession]):
     """Is Client for asyncio. Tasks and event loops may share it, and its function for credentials may be async."""
 
+    _session_class = AsyncSession
 
-class BackEnd(_BackEnd[Connections], _Blocking):
+
+class BackEnd(_BackEnd[Connections], _Blocking[BackEndSession]):
     """A client with the rights of an API token. Threads may share it, and a forked process opens its own connections."""
+
+    _session_class = BackEndSession
 
     def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
         """Disconnects a user from all sessions, and refuses the user's credentials that were issued until now.
@@ -427,8 +470,10 @@ class BackEnd(_BackEnd[Connections], _Blocking):
         return _run(self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout))
 
 
-class AsyncBackEnd(_BackEnd[AsyncConnections], _Async):
+class AsyncBackEnd(_BackEnd[AsyncConnections], _Async[AsyncBackEndSession]):
     """Is BackEnd for asyncio. Tasks and event loops may share it. Each loop has its own connections."""
+
+    _session_class = AsyncBackEndSession
 
     async def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
         """Is BackEnd.revoke for asyncio."""

@@ -368,7 +368,7 @@ class Tx(View[S]):
             text if summary is None else b'%b,"summary":%b}' % (text[:-1], encode_public(summary, "summary"))
         )
 
-    def close(self) -> None:
+    def destroy(self) -> None:
         """Deletes the session."""
         self._exchange.check_open()
         self._closes = True

@@ -145,7 +145,7 @@ def create(
 
 
 class SessionOperations:
-    """The methods that Session and AsyncSession share."""
+    """The methods that the blocking handles and those for asyncio share."""
 
     def __init__(self, cluster: Cluster, id: str) -> None:
         self.cluster = cluster
@@ -153,7 +153,7 @@ class SessionOperations:
         #: Of every request. A login's Baton-Life keeps the handle from reaching or opening a later session with this id.
         self.headers: dict[str, str] = {}
 
-    def close(self, *, timeout: float | None = None) -> Operation[None]:
+    def destroy(self, *, timeout: float | None = None) -> Operation[None]:
         """Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id."""
         try:
             yield from self._send("DELETE", "", b"", timeout, secrets.token_hex(16))

@@ -51,6 +51,7 @@ export abstract class BaseClient {
       timeoutMs,
       starts: new Starts(),
       login: new Login(who.credentials),
+      Handle: Session,
     }
     this.#token = who.token
   }
@@ -67,7 +68,7 @@ export abstract class BaseClient {
    * reached a session, it never opens the id again, and never reaches a later session of that id. No handle opens an id from `create`.
    */
   session<T extends AnyType = AnyType>(id: string, { open = false } = {}): Session<T> {
-    return new Session(this.shared, id, { token: this.#token, open })
+    return new this.shared.Handle(this.shared, id, { token: this.#token, open })
   }
 
   /**

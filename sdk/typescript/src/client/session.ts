@@ -1,5 +1,5 @@
 import type { Access, State } from './attachment.js'
-import { noBytes, randomBytes, sha256, toBase64, toBytes, toHex, toText } from './bytes.js'
+import { noBytes, randomBytes, sha256, toBase64, toBytes, toHex } from './bytes.js'
 import type { Request } from './caller.js'
 import type { Connection } from './connection.js'
 import { BatonError, errorOf, hasCode } from './errors.js'
@@ -32,11 +32,9 @@ import {
   decodeReply,
   encodeJSON,
   isBinary,
-  packFields,
   readTicket,
   refuseEmpty,
   type Ticket,
-  unpackValue,
   writeTicket,
 } from './values.js'
 
@@ -98,17 +96,6 @@ export interface TicketOptions extends CreateOptions {
   disposable?: boolean
 }
 
-export interface RevokeOptions extends RequestOptions {
-  /** How long the revocation is kept: at least the life of your credentials. By default an operator must lift it. */
-  forSeconds?: number
-}
-
-/** The number of clients that were disconnected, and the nodes that have yet to learn of the revocation. */
-export interface Revoked {
-  clients: number
-  unreachable: string[]
-}
-
 /** What the handles of one client share. */
 export interface Shared {
   http: HTTPTransport
@@ -116,10 +103,12 @@ export interface Shared {
   timeoutMs: number
   starts: Starts
   login: Login
+  /** The class of the handles. */
+  Handle: typeof Session
 }
 
 /** A request in its two forms: as a method for the WebSocket, and as a route of the HTTP API. */
-interface Operation {
+export interface Operation {
   writes: boolean
   method: string
   payload: Uint8Array
@@ -142,8 +131,6 @@ const ttlNeverUs = 7884e12
 
 /** A handle of one session. Its requests fail with a BatonError, or with the reason of their signal. */
 export class Session<T extends AnyType = AnyType> {
-  /** Is called after each change of `state`. */
-  onstate: ((state: State) => void) | null = null
   /** Is called when a node has refused a signal or a presence, such as with `unknown_method`. The default is `console.warn`. */
   onerror: ((error: BatonError) => void) | null = null
   readonly #shared: Shared
@@ -155,6 +142,15 @@ export class Session<T extends AnyType = AnyType> {
   #ticket: string | undefined
   #page: Page | undefined
   #state: State = { is: 'idle' }
+
+  // JavaScript would accept the former property, and never call it.
+  static {
+    Object.defineProperty(this.prototype, 'onstate', {
+      set() {
+        throw new TypeError('onstate was removed: use session.watch(state => …)')
+      },
+    })
+  }
 
   /** With neither an API token nor a ticket, the handle is a login if the client has credentials. */
   constructor(shared: Shared, id: string, access: { token?: string; ticket?: string; open?: boolean }) {
@@ -186,7 +182,7 @@ export class Session<T extends AnyType = AnyType> {
     }
     const { body, headers } = await Session.#ofCluster(shared, token).#send(route, options, randomKey())
     const { id, ticket } = decodeReply(body)
-    const session = new Session<T>(shared, id, { token, ticket })
+    const session = new shared.Handle<T>(shared, id, { token, ticket })
     if (session.#page) session.#page.access.known = headers.get('baton-life') ?? undefined
     return session
   }
@@ -201,20 +197,32 @@ export class Session<T extends AnyType = AnyType> {
     const nonce = randomBytes(16)
     // Only secure pages have SHA-256.
     const id = options.id ?? toHex(crypto.subtle ? (await sha256('id', nonce)).subarray(0, 16) : nonce)
-    const session = new Session<T>(shared, id, { token })
+    const session = new shared.Handle<T>(shared, id, { token })
     await session.#open(options, nonce)
     return session
   }
 
   /** Sends a request that names no session, and returns its reply. It is a POST if it has a body. */
-  static request(
+  static async request(
     shared: Shared,
     token: string | undefined,
     path: string,
     options: RequestOptions,
     body?: object,
   ): Promise<any> {
-    return Session.#ofCluster(shared, token).#ask(path, options, body)
+    const route = { verb: body ? 'POST' : 'GET', path, body: encodeJSON(body) }
+    return decodeReply((await Session.#ofCluster(shared, token).#send(route, options)).body)
+  }
+
+  /** Runs an operation of `Keys` on a handle, and returns its reply. */
+  static async run<T extends AnyType>(session: Session<T>, operation: Operation, options: WriteOptions): Promise<any> {
+    return (await session.#run(operation, options)).value
+  }
+
+  /** Posts to a route below a handle's session, and returns the reply and the URL of the node that has given it. */
+  static async post<T extends AnyType>(session: Session<T>, path: string, body: object, options: RequestOptions): Promise<{ reply: any; node: string }> {
+    const answer = await session.#send({ verb: 'POST', path, body: encodeJSON(body) }, options)
+    return { reply: decodeReply(answer.body), node: answer.node }
   }
 
   /** Returns a handle for the routes that name no session. */
@@ -245,9 +253,9 @@ export class Session<T extends AnyType = AnyType> {
     return this.#page && !ended ? this.#page.membership : { isMember: false, error: ended?.error }
   }
 
-  /** Calls `watcher` whenever `state` or `membership` may have changed, until the returned function is called. */
-  watch(watcher: () => void): () => void {
-    const own = () => watcher(),
+  /** Calls `watcher` with `state` whenever that or `membership` may have changed, until the returned function is called. */
+  watch(watcher: (state: State) => void): () => void {
+    const own = () => watcher(this.state),
       unwatchLogin = this.#shared.login.watch(() => queueMicrotask(own))
     this.#watchers.add(own)
     return () => {
@@ -269,7 +277,7 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /** Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. */
-  async close(options: RequestOptions = {}): Promise<void> {
+  async destroy(options: RequestOptions = {}): Promise<void> {
     await this.#page?.settled()
     try {
       await this.#send({ verb: 'DELETE', path: '' }, options, randomKey())
@@ -328,48 +336,6 @@ export class Session<T extends AnyType = AnyType> {
       if (reply.code === 0) yield decode(reply.payload)
       else onError(errorOf(reply))
     }
-  }
-
-  /** Returns a token that only listens, and the URL for an EventSource. It lasts 900 seconds by default, and at most 3,600. */
-  async listenToken(
-    options: RequestOptions & { ttlSeconds?: number; open?: boolean } = {},
-  ): Promise<{ token: string; url: string; expiresInSeconds: number }> {
-    const { body, node } = await this.#send(
-      {
-        verb: 'POST',
-        path: `/listen-tokens${options.open || this.#opens ? '?open' : ''}`,
-        body: encodeJSON({ ttl_s: options.ttlSeconds }),
-      },
-      options,
-    )
-    const { token, url, expires_in_s } = decodeReply(body)
-    return { token, url: node + url, expiresInSeconds: expires_in_s }
-  }
-
-  /**
-   * Returns credentials for a page: they name `identity` in this session, and let the page open it once. They last 600
-   * seconds by default, and at most a day. It needs an API token with the permission `close`, and at least `permission`.
-   */
-  async openToken(
-    options: RequestOptions & {
-      identity?: string
-      permission?: 'listen' | 'call' | 'close' | 'internal'
-      ttlSeconds?: number
-    } = {},
-  ): Promise<string> {
-    refuseEmpty(options, 'identity', 'permission')
-    return (
-      await this.#ask('/open-tokens', options, {
-        identity: options.identity,
-        permission: options.permission,
-        ttl_s: options.ttlSeconds,
-      })
-    ).token
-  }
-
-  /** Is the back end's `revoke` for this id alone. It needs an API token with the permission `close`. */
-  revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> {
-    return this.#ask('/revocations', options, { identity, for_s: options.forSeconds })
   }
 
   /**
@@ -449,46 +415,6 @@ export class Session<T extends AnyType = AnyType> {
     return this.onSignal('' as any, listener as any)
   }
 
-  /** Returns the value of a key of the built-in key-value methods, or undefined. They never reach an app's state. */
-  async get<Value = unknown>(key: string, options: RequestOptions = {}): Promise<Value | undefined> {
-    try {
-      return (await this.#run({ ...keyOperation('get', key, [], 'GET'), writes: false, decode: unpackValue }, options))
-        .value
-    } catch (error) {
-      if (hasCode(error, 'key_not_found')) return undefined
-      throw error
-    }
-  }
-
-  async put(key: string, value: unknown, options: WriteOptions = {}): Promise<void> {
-    const json = encodeJSON(value ?? null)
-    await this.#run(keyOperation('put', key, [json], 'PUT', '', json), options)
-  }
-
-  /** Deletes a key, and returns whether it existed. */
-  async delete(key: string, options: WriteOptions = {}): Promise<boolean> {
-    return (await this.#run({ ...keyOperation('delete', key, [], 'DELETE'), decode: isTrue }, options)).value
-  }
-
-  /** Adds an integer to a key, which starts at 0, and returns the sum. A sum that a number would round is a bigint. */
-  async incr(key: string, by = 1, options: WriteOptions = {}): Promise<number> {
-    if (Math.abs(by) > Number.MAX_SAFE_INTEGER)
-      throw new TypeError(`${by} may have been rounded: add at most 2 ** 53 - 1 at a time`)
-    return (await this.#run(keyOperation('incr', key, [String(by)], 'POST', '/incr', encodeJSON({ by })), options))
-      .value
-  }
-
-  /** Sets a key if its value is `old`, and returns whether it did. If `old` is undefined, the key must not exist. */
-  async cas(key: string, old: unknown, value: unknown, options: WriteOptions = {}): Promise<boolean> {
-    const fields = [old === undefined ? '0' : '1', encodeJSON(old), encodeJSON((value ??= null))]
-    return (
-      await this.#run(
-        { ...keyOperation('cas', key, fields, 'POST', '/cas', encodeJSON({ old, value })), decode: isTrue },
-        options,
-      )
-    ).value
-  }
-
   async #open(options: TicketOptions, nonce: Uint8Array): Promise<void> {
     refuseEmpty(options, 'identity')
     const { id, ttlSeconds, shared, identity, secret } = options
@@ -556,10 +482,7 @@ export class Session<T extends AnyType = AnyType> {
   #newPage(access: Access): Page {
     return new Page(access, {
       changed: pageState => {
-        const state = this.#shared.login.ended ?? pageState,
-          { onstate } = this
-        if (state !== this.#state) queueMicrotask(() => onstate?.(state))
-        this.#state = state
+        this.#state = pageState
         notify(this.#watchers, watcher => watcher())
       },
       refused: error => queueMicrotask(() => (this.onerror ?? console.warn)(error as BatonError)),
@@ -587,10 +510,6 @@ export class Session<T extends AnyType = AnyType> {
       if (error instanceof BatonError) error.idempotencyKey = key
       throw error
     }
-  }
-
-  async #ask(path: string, options: RequestOptions, body?: object): Promise<any> {
-    return decodeReply((await this.#send({ verb: body ? 'POST' : 'GET', path, body: encodeJSON(body) }, options)).body)
   }
 
   async #send({ verb, path, body = noBytes, isRaw }: Route, options: RequestOptions, key?: string): Promise<Answer> {
@@ -634,29 +553,16 @@ function handlerOperation(writes: boolean, method: string, input: unknown): Oper
   }
 }
 
-function keyOperation(
-  name: string,
-  key: string,
-  fields: (string | Uint8Array)[],
-  verb: string,
-  suffix = '',
-  body?: Uint8Array,
-): Operation {
-  const route = { verb, path: `/keys/${pathSegment(key)}${suffix}`, body }
-  return { writes: true, method: `kv.${name}`, payload: packFields(key, ...fields), route }
-}
-
 function encodeOpen(options: TicketOptions): Uint8Array {
   refuseEmpty(options, 'identity')
   const { ttlSeconds, shared, identity, secret = toBase64(randomBytes(32)), disposable } = options
   return encodeJSON({ ttl_s: ttlSeconds, shared, identity, secret, disposable: disposable || undefined })
 }
 
-const isTrue = (reply: Uint8Array) => toText(reply) === '1'
 const randomKey = () => toHex(randomBytes(16))
 
 // fetch resolves the segments "." and "..", also if they are escaped, and would request another resource.
-function pathSegment(text: string): string {
+export function pathSegment(text: string): string {
   if (typeof text !== 'string' || /^\.{0,2}$/.test(text))
     throw new TypeError(`invalid id, method or key ${JSON.stringify(text)}`)
   return encodeURIComponent(text)

@@ -143,7 +143,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     return 'BatonProvider'
   }
 
-  /** The handle for the application's own calls. Leave its `onstate`, its `onerror` and its presence to the provider. */
+  /** The handle for the application's own calls. Leave its `onerror` and its presence to the provider. */
   get session(): Session<T> {
     return this.#session as Session<any>
   }
@@ -215,9 +215,9 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (this.#end) [this.#session, this.#position] = [this.#newSession(false), undefined]
     this.#end = this.#denial = undefined
     if (this.#places.hasFree) this.#session.onPresence(() => {})() // throws unless the handle is a page's
-    this.#session.onstate = () => this.#report()
     this.#session.onerror = error => this.#onFailedPresence(error)
     this.#connection = new AbortController()
+    this.#connection.signal.addEventListener('abort', this.#session.watch(() => this.#report()))
     void this.#stayConnected(this.#connection.signal)
     this.#report()
   }

@@ -166,14 +166,14 @@ export class History {
 
   #excuseLongAbsence(session) {
     let timer
-    session.onstate = ({ is, pauseMs }) => {
+    session.watch(({ is, pauseMs }) => {
       if (pauseMs > excuseMs) this.#isExcused = true
       if (is === 'away')
         timer ??= setTimeout(() => {
           this.#isExcused = true
         }, excuseMs)
       else timer = void clearTimeout(timer)
-    }
+    })
     return session
   }
 
@@ -451,7 +451,7 @@ export class History {
     this.look()
     await this.#check()
     this.#isExcused = true
-    await this.backEnd.close()
+    await this.backEnd.destroy()
     await this.#eventually('the end of the handle', () => session.state.is, 'ended')
     for (const loop of wishes.loops) await this.#eventually('the end of a loop', () => loop.end, 'done')
     await this.#awaitEndOfLooks(wishes, 'session_closed')
