@@ -16,6 +16,8 @@ import { keepsDeleted, markVersions, type Rules } from './yjs/rules.js'
 import { collections, type DocTx, type DocView, readStored, state, sweep } from './yjs/storage.js'
 import { abandon, Writes } from './yjs/writes.js'
 
+export { type ImportOptions, importYDoc } from './yjs/import.js'
+
 /** The memory of a document's session. Read it as `tx.peekMemory().doc`, and change it only through `editYDoc`. */
 export interface YMemory {
   readonly doc: Y.Doc

@@ -1,4 +1,4 @@
-// The calls with which pages change a document.
+// The calls with which pages and back ends change a document.
 import * as Y from 'yjs'
 import { AppError } from '../index.js'
 import { storeChange } from './changes.js'

@@ -1,0 +1,40 @@
+import type { Session } from '../client.js'
+import type { AnyType } from '../client/types.js'
+import { refusal } from './errors.js'
+import { backoffMs, pause } from './pause.js'
+import type { Protocol } from './protocol.js'
+import { Transfer } from './transfer.js'
+
+export interface ImportOptions {
+  /** As for a provider. It must be at least the type's `minSchemaVersion`. The default is 0. */
+  schemaVersion?: number
+  /** Stops the import after the piece that is on its way. If that is the last, the import succeeds. */
+  signal?: AbortSignal
+}
+
+/** A busy document gets so long. That outlasts the uploads that other imports have left behind. */
+const patienceMs = 300_000
+
+/**
+ * Merges an update of any size, such as the result of `Y.encodeStateAsUpdate`, into the document of a session. The update takes
+ * effect as a whole or not at all. After any failure, repeat the import with the same bytes: they take effect once.
+ *
+ * It rejects with the errors of `Session.call`. Their `appCode` may be `document_full`, `invalid_update`, `missing_updates`,
+ * `update_too_slow` or `schema_outdated`, or `document_busy` if the document has had no room for five minutes.
+ */
+export async function importYDoc<T extends AnyType>(
+  session: Session<T>,
+  update: Uint8Array,
+  { schemaVersion = 0, signal = new AbortController().signal }: ImportOptions = {},
+): Promise<void> {
+  if (!(update instanceof Uint8Array)) throw new TypeError('importYDoc takes bytes: pass Y.encodeStateAsUpdate(doc)')
+  const transfer = new Transfer(session as unknown as Session<Protocol>, schemaVersion, undefined)
+  const deadline = performance.now() + patienceMs
+  for (let attempts = 0; ; attempts++) {
+    signal.throwIfAborted()
+    if (await transfer.send(update, signal)) return
+    if (performance.now() > deadline)
+      throw refusal('document_busy', 'the document has had no room for the update: import it again later', true)
+    await pause(backoffMs(attempts), signal)
+  }
+}
