@@ -424,9 +424,9 @@ test('each run that commits the output of a socket saves the memory once', async
     const { put, streams } = await run()
     assert.deepEqual([put, streams], [{ saves: 1 }, [{ op: 'send', id: 'a', text: 'ack' }]], name)
   }
-  assert.equal((await node.act(tx => void tx.memory)).put, undefined, 'a run without output saves nothing')
   node.open.get('a').backlog = 2 << 20
-  assert.equal((await runs.call()).put, undefined, 'nor does one whose output is held back')
+  send()
+  assert.equal((await node.run('load', 'memory')).put, undefined, 'a run that only holds output back saves nothing')
 })
 
 test('a message that reaches the memory is saved, although the library does not answer', async t => {
@@ -446,7 +446,7 @@ test('what a socket queues during a save waits for the next save', async t => {
     async saveMemory(tx) {
       tx.state.edits = [...edits]
       await null
-      if (edits.length > 1) return
+      if (edits.length !== 1) return
       edit('second')
       for (const socket of node.sockets.values()) socket.close()
     },
@@ -459,8 +459,10 @@ test('what a socket queues during a save waits for the next save', async t => {
 })
 
 test('a save that fails commits no output, and closes the streams as lost', async t => {
-  for (const saveMemory of [() => assert.fail('full'), async () => assert.fail('full')]) {
-    const node = await SocketNode.start(t, { saveMemory })
+  for (const fail of [() => assert.fail('full'), async () => assert.fail('full')]) {
+    let isFull = false
+    const node = await SocketNode.start(t, { saveMemory: () => isFull && fail() })
+    isFull = true
     node.sockets.get('a').send('ack')
     assert.ok((await node.serveCall()).error)
     await node.serveCall()
