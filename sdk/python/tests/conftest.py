@@ -99,7 +99,8 @@ class Blocking:
         self._target, self._loop = target, loop
 
     def __getattr__(self, name):
-        return lambda *args, **kwargs: self._adapt(getattr(self._target, name)(*args, **kwargs))
+        member = getattr(self._target, name)
+        return (lambda *args, **kwargs: self._adapt(member(*args, **kwargs))) if callable(member) else member
 
     def keys(self):
         return Blocking(baton.AsyncKeys(self._target), self._loop)
@@ -109,7 +110,8 @@ class Blocking:
             return Blocking(result, self._loop)
         if inspect.isasyncgen(result):
             return self._iterate(result)
-        return self._wait(result)
+        outcome = self._wait(result)
+        return Blocking(outcome, self._loop) if isinstance(outcome, baton.AsyncSession) else outcome
 
     def _wait(self, coroutine):
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()

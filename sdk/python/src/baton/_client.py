@@ -84,15 +84,16 @@ class _BackEnd(_ClientBase[C]):
 
 
 class _Handle(Generic[C]):
-    def __init__(self, id: str, connections: C, operations: SessionOperations) -> None:
-        self.id = id
-        self._connections: C = connections
-        self._operations = operations
+    id: str
+    _connections: C
+    _operations: SessionOperations
 
 
 class _SessionBase(_Handle[C]):
     def __init__(self, connections: C, cluster: Cluster, id: str) -> None:
-        super().__init__(id, connections, SessionOperations(cluster, id))
+        self.id = id
+        self._connections = connections
+        self._operations = SessionOperations(cluster, id)
         #: Gives a page access to the session. Only a handle from `create` may have it.
         self.ticket: str | None = None
 
@@ -223,7 +224,7 @@ class Keys(_Handle[Connections]):
     """The built-in keys of a session, which need no handler. Values are JSON. The methods raise what Session.call raises."""
 
     def __init__(self, session: Session) -> None:
-        super().__init__(session.id, session._connections, session._operations)
+        self.id, self._connections, self._operations = session.id, session._connections, session._operations
 
     get = _blocking(SessionOperations.get)
     put = _blocking(SessionOperations.put)
@@ -278,7 +279,7 @@ class AsyncKeys(_Handle[AsyncConnections]):
     """Is Keys for asyncio."""
 
     def __init__(self, session: AsyncSession) -> None:
-        super().__init__(session.id, session._connections, session._operations)
+        self.id, self._connections, self._operations = session.id, session._connections, session._operations
 
     get = _awaitable(SessionOperations.get)
     put = _awaitable(SessionOperations.put)
