@@ -153,7 +153,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricDisk, metricSetAside, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
 		metricCallers, metricCallerRefusals, metricClientMemory, metricClientsShed, metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
 		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricStreamsClosed, metricTimeouts,
-		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
+		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes, metricFollowed, metricFollowedResults,
 		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricSentAway, metricCallsShed, metricFailovers, metricJournal,
 		metricBuild, metricFeatureLevel, metricLag, metricBrokenLinks, metricGatewayConns, metricRedisCommands, metricRedisFailed,
