@@ -67,7 +67,11 @@ func testLogins(t *testing.T, b client) {
 	ada.expect("403 permission_denied", "POST doc:1/open-tokens", "")
 	ada.expect("403 permission_denied", "POST doc:1/revocations", `{"identity":"eve"}`)
 	for range 2 { // the second reply comes from the key's record
-		if r := ada.with("Idempotency-Key", "f").expect("500 handler_error", "POST doc:1/calls/fail", ""); strings.Contains(r.body, "broken") {
+		if r := ada.with("Idempotency-Key", "f").
+			expect("500 handler_error", "POST doc:1/calls/fail", ""); strings.Contains(
+			r.body,
+			"broken",
+		) {
 			t.Errorf("a user sees the handler's error: %s", r.body)
 		}
 	}

@@ -1,5 +1,12 @@
 // The client for back ends. It imports the bundle of client.ts, so that a program has only one class BatonError.
-import { BaseClient, type ClientOptions, type CreateOptions, type RequestOptions, Session, type TicketOptions } from './client.js'
+import {
+  BaseClient,
+  type ClientOptions,
+  type CreateOptions,
+  type RequestOptions,
+  Session,
+  type TicketOptions,
+} from './client.js'
 import type { Shared } from './client/session.js'
 import type { AnyType } from './client/types.js'
 import { refuseEmpty } from './client/values.js'

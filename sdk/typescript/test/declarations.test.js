@@ -19,7 +19,10 @@ test('exported session types, and handlers in other files, compile under the def
   for (const name of readdirSync(join(sdk, 'node_modules')))
     symlinkSync(join(sdk, 'node_modules', name), join(dir, 'node_modules', name))
   for (const args of [['--init'], []]) {
-    const tsc = spawnSync(process.execPath, ['node_modules/typescript/bin/tsc', ...args], { cwd: dir, encoding: 'utf8' })
+    const tsc = spawnSync(process.execPath, ['node_modules/typescript/bin/tsc', ...args], {
+      cwd: dir,
+      encoding: 'utf8',
+    })
     assert.equal(tsc.status, 0, tsc.stdout)
   }
 })

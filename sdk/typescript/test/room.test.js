@@ -219,7 +219,9 @@ test('overwriting an item keeps the estimate of a memory flat', async t => {
 
 test('the estimate of a memory counts what a handler reads into it', async t => {
   const calls = { take: async tx => void (tx.memory.word = await tx.words.get(1)) }
-  const { peer, lines } = await connectApp(t, counter([], { collections: { words: list() }, calls }), { memoryBytes: 1 << 20 })
+  const { peer, lines } = await connectApp(t, counter([], { collections: { words: list() }, calls }), {
+    memoryBytes: 1 << 20,
+  })
   const { id } = await run(peer, 'take', 'v1', 'v2', { item_bytes: 150_100 })
   peer.send({ type: 'page', id, items: [{ number: 1, value: 'a'.repeat(150_000) }] })
   await peer.receive()

@@ -5,7 +5,18 @@ with baton.BackEnd() as client:  # reads BATON_NODES and BATON_TOKEN
 """
 
 from ._app import App, serve
-from ._client import AsyncBackEnd, AsyncBackEndSession, AsyncClient, AsyncKeys, AsyncSession, BackEnd, BackEndSession, Client, Keys, Session
+from ._client import (
+    AsyncBackEnd,
+    AsyncBackEndSession,
+    AsyncClient,
+    AsyncKeys,
+    AsyncSession,
+    BackEnd,
+    BackEndSession,
+    Client,
+    Keys,
+    Session,
+)
 from ._collections import List, Map
 from ._context import Applicant, Fence, Login, NewSession, Output, Page, Reader, Task, TaskProgress, Tx, View
 from ._errors import (

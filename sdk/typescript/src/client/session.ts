@@ -220,7 +220,12 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /** Posts to a route below a handle's session, and returns the reply and the URL of the node that has given it. */
-  static async post<T extends AnyType>(session: Session<T>, path: string, body: object, options: RequestOptions): Promise<{ reply: any; node: string }> {
+  static async post<T extends AnyType>(
+    session: Session<T>,
+    path: string,
+    body: object,
+    options: RequestOptions,
+  ): Promise<{ reply: any; node: string }> {
     const answer = await session.#send({ verb: 'POST', path, body: encodeJSON(body) }, options)
     return { reply: decodeReply(answer.body), node: answer.node }
   }

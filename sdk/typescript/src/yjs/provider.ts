@@ -217,7 +217,10 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (this.#places.hasFree) this.#session.onPresence(() => {})() // throws unless the handle is a page's
     this.#session.onerror = error => this.#onFailedPresence(error)
     this.#connection = new AbortController()
-    this.#connection.signal.addEventListener('abort', this.#session.watch(() => this.#report()))
+    this.#connection.signal.addEventListener(
+      'abort',
+      this.#session.watch(() => this.#report()),
+    )
     void this.#stayConnected(this.#connection.signal)
     this.#report()
   }
