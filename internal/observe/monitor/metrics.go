@@ -1,7 +1,6 @@
 package monitor
 
 import (
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,8 +18,14 @@ type collector struct{ m *Monitor }
 
 var _ prometheus.Collector = collector{}
 
+// allMetrics holds the results of newMetricDesc. A metric that Describe left out would fail the whole scrape.
+var allMetrics []*prometheus.Desc
+
+// newMetricDesc declares a metric of the collector. Call it only to initialize a variable of the package.
 func newMetricDesc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("baton_"+name, help, labels, nil)
+	desc := prometheus.NewDesc("baton_"+name, help, labels, nil)
+	allMetrics = append(allMetrics, desc)
+	return desc
 }
 
 var (
@@ -146,19 +151,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range append([]*prometheus.Desc{
-		metricReady, metricFault, metricLeader, metricVoters, metricTerm, metricCommit, metricApplied, metricLast, metricContact, metricWrites,
-		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricUnreadable, metricOwned, metricKeys, metricBudget, metricDiskBudget, metricKeyQuota,
-		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
-		metricDisk, metricSetAside, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
-		metricCallers, metricCallerRefusals, metricClientMemory, metricClientsShed, metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
-		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricStreamsClosed, metricTimeouts,
-		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes, metricFollowed, metricFollowedResults,
-		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
-		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricSentAway, metricCallsShed, metricFailovers, metricJournal,
-		metricBuild, metricFeatureLevel, metricLag, metricBrokenLinks, metricGatewayConns, metricRedisCommands, metricRedisFailed,
-		metricBackupAge, metricBackupGaps, metricBackupUnreachable, metricBackupPaused, metricBackupLast, metricBackupFailures,
-	}, slices.Concat(cellMetrics, databaseMetrics)...) {
+	for _, d := range allMetrics {
 		ch <- d
 	}
 }

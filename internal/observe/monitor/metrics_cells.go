@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"strconv"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/store"
 )
@@ -38,11 +36,6 @@ var (
 		"Requests of this node, as leader, to exchange the roster with other cells.",
 	)
 	metricCellBytes = newMetricDesc("cell_roster_bytes_total", "Bytes of the roster requests and of their responses.")
-
-	cellMetrics = []*prometheus.Desc{
-		metricCellSlots, metricCellHandoff, metricCellParcels, metricCellStuck, metricCellHandoffs, metricCellOutgoing, metricCellMessages,
-		metricCellUnreachable, metricCellRequests, metricCellBytes,
-	}
 )
 
 // cellName returns the name of this node's cell. It returns "" while the node starts, and until the cluster has

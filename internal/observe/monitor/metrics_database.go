@@ -1,7 +1,5 @@
 package monitor
 
-import "github.com/prometheus/client_golang/prometheus"
-
 var (
 	metricDatabase = newMetricDesc("database_bytes", "Size of the database's files.")
 	metricDebt     = newMetricDesc("database_compaction_debt_bytes", "Estimate of the bytes that compactions have yet to rewrite.")
@@ -43,23 +41,6 @@ var (
 		"erasure_overdue",
 		"1 while the node's files may hold data that was deleted before the cluster's deadline, else 0.",
 	)
-
-	databaseMetrics = []*prometheus.Desc{
-		metricDatabase,
-		metricDebt,
-		metricCache,
-		metricCacheLookups,
-		metricWriteBacks,
-		metricStalls,
-		metricSnapshot,
-		metricBacklog,
-		metricScrubs,
-		metricRepairs,
-		metricDamage,
-		metricDiskState,
-		metricReclaims,
-		metricErasureLate,
-	}
 )
 
 func (src *Sources) collectDatabase(to sink) {
