@@ -146,7 +146,9 @@ export class Page {
     const release = () => {
       limit.signal?.removeEventListener('abort', leave)
       this.#reconcileIn(0)
-      return this.#reasons.delete(reason) && --this.#joins === 0
+      if (!this.#reasons.delete(reason)) return false
+      this.#joins--
+      return this.#joins === 0
     }
     const leave = async () => {
       if (release()) await this.#leaveWhenSettled()
