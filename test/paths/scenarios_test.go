@@ -262,8 +262,8 @@ func quota(p *path) {
 	p.limitSessions(3)
 	user := p.name("ada")
 	kept := p.prepare(user, baton.OpenOptions{ID: p.id("kept")})
-	watched := p.prepare(user, baton.OpenOptions{ID: p.id("watched"), Disposable: true})
-	abandoned := p.prepare(user, baton.OpenOptions{ID: p.id("abandoned"), Disposable: true})
+	watched := p.prepareDisposable(user, "watched")
+	abandoned := p.prepareDisposable(user, "abandoned")
 	f := p.listen(p.join(user, watched))
 	rig.Must(p, until(p.ctx, "the listener is there", func() bool {
 		return slices.ContainsFunc(p.clients(watched, user), func(c admin.ClientInfo) bool { return c.IdleUS == 0 })
@@ -297,7 +297,7 @@ func quota(p *path) {
 func quotaAndCalls(p *path) {
 	p.limitSessions(1)
 	user := p.name("ada")
-	tab := p.join(user, p.prepare(user, baton.OpenOptions{ID: p.id("tab"), Disposable: true}))
+	tab := p.join(user, p.prepareDisposable(user, "tab"))
 	p.add(tab, 1, input{})
 	rig.Must(p, tab.leave(p.ctx))
 	p.checkRefused("an open beyond the quota", p.dial(user).open(p.ctx, p.id("next")), "quota_exceeded")
