@@ -576,6 +576,29 @@ func TestUnknownTypeFailsPromptly(t *testing.T) {
 	}
 }
 
+// TestNoOpenWhileTheAppIsAway: a session that was opened without its type would get its opener's TTL.
+func TestNoOpenWhileTheAppIsAway(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} }})
+	token := createAppToken(t, c, "app", "")
+	app := connectApp(t, c, token, "cart")
+	awaitReports(t, c, "cart", len(c.Nodes))
+	app.disconnect()
+	awaitReports(t, c, "cart", 0)
+	open := func(ctx context.Context, id string) error {
+		_, _, err := c.Nodes[0].OpenSession(ctx, server.SessionOptions{ID: id})
+		return err
+	}
+	briefly, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	if open(briefly, "cart:1") == nil {
+		t.Error("the session was opened without its app")
+	}
+	rig.Must(t, open(rig.Context(t), "other:1"))
+	connectApp(t, c, token, "cart")
+	rig.Must(t, open(rig.Context(t), "cart:1"))
+}
+
 // TestQueryWaitsForApp: a node's query waits for an app beyond the time limit of handlers. The status names the app,
 // although the cluster has never had it, as after a restore.
 func TestQueryWaitsForApp(t *testing.T) {

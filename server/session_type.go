@@ -25,8 +25,9 @@ type SessionType struct {
 	// shorter one only by [Tx.ShortenTTL].
 	TTL time.Duration
 	// OnCreate runs once for each new session, whoever opens it, before Authorize and all other handlers. [Tx.Identity] is
-	// the opener. If it fails, requests fail with [baton.ErrUpgradeFailed], and it runs again after a pause. It never runs
-	// for a session that was opened before the type had it. It may be nil.
+	// the opener. A [baton.AppError] refuses the session: the requests that wait get that error, and the session is
+	// destroyed. After any other error, requests fail with [baton.ErrUpgradeFailed], and it runs again after a pause. It
+	// never runs for a session that was opened before the type had it. It may be nil.
 	OnCreate func(tx *Tx) error
 	// Authorize returns the permission of a user without a secret, up to [baton.PermitClose], or 0 to refuse the user. v has
 	// all acknowledged writes. A node uses a permission again for up to five seconds, for the same claims. A client that was

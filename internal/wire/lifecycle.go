@@ -1,6 +1,10 @@
 package wire
 
-import "strings"
+import (
+	"fmt"
+	"hash/crc32"
+	"strings"
+)
 
 // LifecycleLevel is the feature level from which a session's type creates it and raises its TTL, and from which messages,
 // queries and listeners restart the TTL.
@@ -26,20 +30,35 @@ func TypedID(typ string, nonce []byte) string {
 	if !strings.Contains(typ, ":") {
 		typ += ":"
 	}
-	return typ + generatedMark + GeneratedID(nonce)
+	id := typ + generatedMark + GeneratedID(nonce)
+	return id + checkDigits(id)
+}
+
+// checkDigits returns the end of a generated id, given the rest. Without these digits, a chosen id that ends in a generated
+// one, such as "wallet:doc:~3f9a…", would count as generated too, and nobody could open it.
+func checkDigits(rest string) string {
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(rest)))
+}
+
+// typedIDPrefix returns the prefix from which TypedID has made id. ok is false if id is no result of TypedID.
+func typedIDPrefix(id string) (prefix string, ok bool) {
+	const hashLength, checkLength = 2 * IDBytes, 2 * crc32.Size
+	if len(id) < hashLength+checkLength {
+		return "", false
+	}
+	rest, check := id[:len(id)-checkLength], id[len(id)-checkLength:]
+	prefix, ok = strings.CutSuffix(rest[:len(rest)-hashLength], generatedMark)
+	return prefix, ok && strings.Contains(prefix, ":") && check == checkDigits(rest)
 }
 
 // IsTypedID reports whether id has the form of a result of TypedID.
 func IsTypedID(id string) bool {
-	const digits = 2 * IDBytes
-	if len(id) < digits {
-		return false
-	}
-	prefix, hash := id[:len(id)-digits], id[len(id)-digits:]
-	return strings.HasSuffix(prefix, generatedMark) && strings.Contains(prefix, ":") && strings.Trim(hash, "0123456789abcdef") == ""
+	_, ok := typedIDPrefix(id)
+	return ok
 }
 
 // MayOpen reports whether an Open with the nonce may open the id. Any nonce opens an id that is no result of TypedID.
 func MayOpen(id string, nonce []byte) bool {
-	return !IsTypedID(id) || len(nonce) == IDBytes && strings.HasSuffix(id, GeneratedID(nonce))
+	prefix, isTyped := typedIDPrefix(id)
+	return !isTyped || len(nonce) == IDBytes && id == TypedID(prefix, nonce)
 }

@@ -286,6 +286,7 @@ type request struct {
 type event struct {
 	stateVersion uint32 // the version from which an upgrade hook converts the state
 	creates      bool   // the hook for new sessions runs instead of the upgrade hook
+	closes       bool   // that hook has refused the session, which is now closed instead
 	timer        *wire.TimerID
 	peer         string // the other session of a message, or the key of a task
 	member       handler.Member

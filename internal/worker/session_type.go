@@ -1,13 +1,19 @@
 package worker
 
 import (
+	"slices"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
 
 // A session's type decides how long the session lives, whoever opens it. The node that proposes the Open puts the type's
 // TTL into that command. If it does not know the type, or if the type has a hook for new sessions, it marks the session as
-// new. The owner then creates the session before any other handler runs, with the steps of an upgrade (upgrade.go).
+// new. The owner then creates the session before any other handler runs, with the steps of an upgrade (upgrade.go). While
+// the type's app is away from all workers, the Open is refused.
+//
+// If the hook fails with an application's error, the session is refused: calls get that error for a second, and the owner
+// then closes the session.
 //
 // Only the creation of a session that has no data, and an upgrade that asks for it, shorten a TTL. Each other Write raises
 // the TTL to the type's, so that a deploy deletes nothing.
@@ -20,12 +26,29 @@ func (w *Worker) featureLevel() (level uint32) {
 // applyType implements locate.Config.ApplyType.
 func (w *Worker) applyType(o *wire.OpenSession) error {
 	opening, err := w.app.PlanOpening(o.GetSession())
+	if opening.IsNew && !w.canCreate(o.GetSession()) && w.isTypeAway(o.GetSession()) {
+		return wire.Errorf(
+			wire.Code_NO_APP,
+			"session %q cannot be opened without its type, and no app with that type is connected: start the app",
+			o.GetSession(),
+		)
+	}
 	if opening.TTLUS != 0 {
 		o.TtlUs = opening.TTLUS
 		o.Disposable = false
 	}
 	o.IsNew = opening.IsNew
 	return err
+}
+
+// isTypeAway reports whether a session does not exist, and its type is that of an app which no worker of the cell has at
+// present. The session would get its opener's TTL, and might expire before its type had a say.
+func (w *Worker) isTypeAway(session string) (isAway bool) {
+	w.cfg.View(func(st *store.Reader) {
+		hasApp := func(row *wire.WorkerRow) bool { return row.HasApp(session) }
+		isAway = st.Header(session) == nil && st.HasHadApp(session) && !slices.ContainsFunc(st.Workers(), hasApp)
+	})
+	return isAway
 }
 
 // hasJoinHook reports whether the node or a connected app has a join hook for a session.
@@ -62,8 +85,13 @@ func (s *session) longerTTL() uint64 {
 // canCreate reports whether a session that is new can be created here, because this node knows its type.
 func (w *Worker) canCreate(session string) bool { return w.app.TypeOf(session).IsKnown }
 
-// awaitsAppToCreate reports whether the session is new, and its app is expected to return. s.mu is held.
-func (s *session) awaitsAppToCreate() bool { return s.act.isNew && s.w.app.AppHooks(s.id).Away }
+// awaitsCreation reports whether the session is new, and its app is expected to return or has just returned. s.mu is held.
+func (s *session) awaitsCreation() bool {
+	return s.act.isNew && (s.w.app.AppHooks(s.id).Away || s.w.canCreate(s.id) && s.upgrade.failure == nil)
+}
+
+// isEmpty reports whether a session has no keys and no collections.
+func (c *committed) isEmpty() bool { return c.bytes == 0 && len(c.collections) == 0 }
 
 // wakeForCreation activates a new session of this worker, so that it is created even if nobody uses it.
 func (u *wakeups) wakeForCreation(id string) {

@@ -67,6 +67,11 @@ func (u *upgrade) refusal(s *session) *wire.Error {
 	return u.failure
 }
 
+// hasRefusedCreation reports whether the hook for new sessions has refused the session. Other failures have another code.
+func (u *upgrade) hasRefusedCreation() bool {
+	return u.failure != nil && u.failure.Code == wire.Code_APPLICATION_ERROR
+}
+
 // offer adds the request for the upgrade hook to the batch. While a failed upgrade waits for its retry, offer adds the
 // pending calls instead, which then get the upgrade's error without running their handlers.
 func (u *upgrade) offer(b *batch) {
@@ -88,7 +93,8 @@ func (u *upgrade) offer(b *batch) {
 	case b.act.isNew && t.IsKnown:
 		r.method, r.seq = "OnCreate", 1
 		r.event.creates, r.event.inApp = true, t.OfApp
-		hasHook = t.OnCreate
+		r.event.closes = u.hasRefusedCreation()
+		hasHook = t.OnCreate && !r.event.closes
 	default:
 		r.event.inApp = true
 		hasHook = w.app.Hooks().Apps // a query may ask for a creation that has just taken effect
@@ -115,6 +121,10 @@ func (u *upgrade) run(b *batch, r *request) (*wire.Write, error) {
 	if err = cmp.Or(err, handler.ReplyError(w.GetReply())); err != nil {
 		return nil, err
 	}
+	if r.event.closes {
+		w.Close = true
+		return w, nil
+	}
 	hook := &wire.HookOrigin{Upgrade: true, Create: r.event.creates, ShortenTtl: w.GetTtlUs() != 0}
 	if r.event.creates {
 		w.TtlUs = b.s.w.app.TypeOf(b.s.id).TTLUS()
@@ -134,6 +144,12 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 		*u = upgrade{}
 		b.act.stateVersion = s.w.stateVersion
 		b.act.rules, b.act.renewAtUS = typeRules{}, 0 // the TTL may be shorter now
+		return
+	}
+	if r.event.creates && wire.CodeOf(err) == wire.Code_APPLICATION_ERROR && b.act.isEmpty() {
+		u.failure = &wire.Error{Code: wire.Code_APPLICATION_ERROR, Message: errorMessage(err)}
+		s.w.cfg.Logger.Info("the onCreate of a session has refused it", "session", s.id, "err", err)
+		u.reportFailure(s)
 		return
 	}
 	s.w.unupgraded.Add(s.id)
@@ -177,6 +193,11 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 		)
 	}
 	s.w.counters.add(HookFailed)
+	u.reportFailure(s)
+}
+
+// reportFailure lets the session's clients and next calls find u.failure. s.mu is held.
+func (u *upgrade) reportFailure(s *session) {
 	s.keepActive() // so that the next call finds the failure and its pause
 	if s.act != nil {
 		s.admitJoiners()

@@ -109,6 +109,37 @@ func TestFailedOnCreateIsRetried(t *testing.T) {
 	})
 }
 
+func TestAppErrorInOnCreateLeavesNoSession(t *testing.T) {
+	run(t, func(mux *server.Mux) {
+		mux.HandleType("doc:", server.SessionType{
+			TTL:           baton.TTLNever,
+			OnCreate:      func(*server.Tx) error { return baton.AppError("plan", "upgrade your plan") },
+			AuthorizeOpen: func(context.Context, server.Login) (bool, error) { return true, nil },
+			Authorize:     func(*server.View, server.Login) (baton.Permission, error) { return baton.PermitClose, nil },
+		})
+	}, func(t *testing.T, a *app) {
+		_, err := a.Login("ada", "doc:login", baton.JoinOptions{Open: true})
+		if baton.AppCode(err) != "plan" {
+			t.Errorf("the login has ended with %v", err)
+		}
+		_, _, err = a.Backend().OpenSession(t.Context(), server.SessionOptions{ID: "doc:node"})
+		rig.Must(t, err)
+		a.Advance(5 * time.Second)
+		a.wantToExist(false, "doc:login", "doc:node")
+	})
+}
+
+func TestChosenIDMayEndInAGeneratedOne(t *testing.T) {
+	run(t, registerDocs, func(t *testing.T, a *app) {
+		doc, err := a.Client("ada").Create(t.Context(), "doc")
+		rig.Must(t, err)
+		for _, id := range []string{"doc:ada:" + doc.ID(), "doc:copy-" + strings.TrimPrefix(doc.ID(), "doc:")} {
+			_, err = a.Login("ada", id, baton.JoinOptions{Open: true})
+			rig.Must(t, err)
+		}
+	})
+}
+
 func TestEachUseRestartsTheTTL(t *testing.T) {
 	for name, use := range map[string]func(a *app, sender baton.Caller) error{
 		"call": func(a *app, _ baton.Caller) error {

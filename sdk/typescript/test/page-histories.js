@@ -190,7 +190,7 @@ test('a client ends when its credentials name another user', { concurrency: true
 
 test('a cached viewer cannot reopen a deleted generated id, even with open', async t => {
   const { id } = await logIn(t, 'ada').create('room')
-  assert.match(id, /^room:~[0-9a-f]{32}$/)
+  assert.match(id, /^room:~[0-9a-f]{40}$/)
   await logIn(t, 'bob').session(id).query('here')
   await world.backEnd.session(id).destroy()
   for (const reopen of [

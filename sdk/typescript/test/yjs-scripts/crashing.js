@@ -19,6 +19,7 @@ export class Crashing {
   #hasLostCommit = false
   #isRunningAlarm = false
   #cleanUps = []
+  #handlerErrors = 0
 
   constructor({ seed, keepsDeleted }, clock) {
     Object.assign(this, { seed, keepsDeleted, clock, random: new Random(seed ^ 0x5eed) })
@@ -128,6 +129,13 @@ export class Crashing {
     return JSON.stringify({ type, id, error: { code: 'handler_error', message: 'the commit is lost' } })
   }
 
+  /** A page does not get the text of a handler's error, so each lost commit accounts for one such error. */
+  #describe(error) {
+    if (error.code !== 'handler_error') return error.appCode ?? error.message
+    this.#handlerErrors++
+    return this.#handlerErrors <= this.faults.lostCommit ? 'the commit is lost' : error.message
+  }
+
   async #crashAtRandom() {
     if (this.#strikes('crash', 0.06)) await this.session.crash()
   }
@@ -154,7 +162,7 @@ export class Crashing {
     })
     page.provider?.destroy()
     page.provider = provider
-    provider.on('error', error => page.errors.push(error.appCode ?? error.message))
+    provider.on('error', error => page.errors.push(this.#describe(error)))
     if (page.isOnline) provider.connect()
     // A session has room for only so many tabs. The former provider may still use its tab for a last write.
     const tabs = [...(this.#tabs.get(user) ?? []), provider.tab]
