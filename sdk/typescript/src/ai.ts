@@ -107,8 +107,9 @@ export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<
 
 /**
  * Declares a session type that holds one chat. `respond` returns the result of `streamText`. It runs for each request of a page, and
- * again after a crash. By default the user ada may open and use the chats `TYPE:ada:…`. It throws a TypeError if
- * one of your fields, collections or handlers has a name that the chat needs.
+ * again after a crash. By default the user ada may open and use the chats `TYPE:ada:NAME`, where NAME has no colon, unless
+ * another user is their opener. It throws a TypeError if one of your fields, collections or handlers has a name that the
+ * chat needs.
  */
 export function defineChat<S extends object = {}, C extends Record<string, Collection> = {}, Calls = {}, Queries = {}>(
   respond: Respond<ChatState<NoInfer<S>>>,
@@ -139,6 +140,8 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
   const calls = callsOf(new Requests(onRequest as any, ends))
   const alarms = { sweep: runSweep, answerEnd: (tx: ChatTx, end: AnswerEnd) => endHook?.(tx, end) }
   const answerOptions = { respond, stopWhen: [stopWhen ?? []].flat(), history, tools, timeoutMs }
+  // An app with its own authorizeOpen has its own form of ids, which need not name a user.
+  const ownerOf = (id: string, opener: string) => opener || (own.authorizeOpen ? undefined : userOf(id))
 
   return defineSession({
     ...own,
@@ -147,8 +150,8 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
     collections: merge('collection', collections, own.collections),
     calls: merge('call', calls, own.calls),
     queries: merge('query', queries, own.queries),
-    authorizeOpen: own.authorizeOpen ?? (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`)),
-    authorize: own.authorize ?? (({ user, opener }) => user === opener && 'close'),
+    authorizeOpen: own.authorizeOpen ?? (({ id, user }) => user === userOf(id)),
+    authorize: own.authorize ?? (({ id, user, opener }) => user === ownerOf(id, opener) && 'close'),
     inputs: { answer: shape<string>() },
     alarms: merge('alarm', alarms, own.alarms),
     tasks: {
@@ -176,6 +179,11 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
       }
     },
   } as any) as any
+}
+
+/** Returns the USER of an id `TYPE:USER:NAME`. An identity may contain colons, so NAME must not, or an id would name two users. */
+function userOf(id: string): string | undefined {
+  return /^[^:]*:(.+):[^:]*$/.exec(id)?.[1]
 }
 
 async function runSweep(tx: ChatTx): Promise<void> {

@@ -728,3 +728,47 @@ test('a prompt that can never fit fails only its own answer', async t => {
     assert.deepEqual(c.prompts, [['r']])
   }
 })
+
+test('a chat belongs to its opener, or else to the one user whom its id names', async () => {
+  const denied = { code: 'permission_denied' }
+  const cluster = testCluster({
+    chat: defineChat(streamText),
+    custom: defineChat(streamText, { authorizeOpen: () => false }),
+  })
+  for (const [id, opener, owner, other] of [
+    ['chat:ada:1', undefined, 'ada', 'bob'],
+    ['chat:org:ada:1', undefined, 'org:ada', 'org'],
+    ['chat:ada:2', 'bob', 'bob', 'ada'],
+    ['chat:ada:old:1', 'ada', 'ada', 'ada:old'],
+    ['chat:ada', undefined, undefined, 'ada'],
+    ['custom:ada:1', undefined, undefined, 'ada'],
+  ]) {
+    const session = cluster.open(id, { identity: opener })
+    if (owner) await session.login(owner)
+    await assert.rejects(session.login(other), denied, id)
+  }
+  await assert.rejects(cluster.login('chat:org:ada:2', 'org', { open: true }), { code: 'unknown_session' })
+  await cluster.login('chat:org:ada:2', 'org:ada', { open: true })
+})
+
+test("a user has the chat that another user's message has opened", async () => {
+  const calls = { notify: (tx, id) => void tx.send(id, { open: true }).startAnswer({ text: 'news' }) }
+  const cluster = testCluster({ chat: defineChat(streamText, { calls }) })
+  const bob = await cluster.login('chat:bob:1', 'bob', { open: true })
+  await bob.call('notify', 'chat:ada:inbox')
+  await cluster.login('chat:ada:inbox', 'ada')
+  await assert.rejects(cluster.login('chat:ada:inbox', 'bob'), { code: 'permission_denied' })
+})
+
+test("a tool's exception is in the chat, unless the stream's onError hides it", async () => {
+  for (const [options, isShown] of [
+    [{}, true],
+    [{ onError: () => 'hidden' }, false],
+  ]) {
+    const c = startChat()
+    c.execute = () => Promise.reject(new Error('secret'))
+    c.respond = turn => streamText(turn).toUIMessageStream(options)
+    await c.turn('q', [[{ tool: 'look' }], ['b']])
+    assert.equal((await c.dump()).includes('secret'), isShown)
+  }
+})
