@@ -378,6 +378,15 @@ test('requests that reach no node fail with the reason, and leave nothing behind
   assert.equal(net.sockets.length, dials)
 })
 
+test("a call that was sent keeps the application's code when its member is refused", async () => {
+  const { session, a } = await joined(),
+    call = session.call('m')
+  await a.receive(REQUEST)
+  a.end(bye('retry'))
+  ;(await accept(ATTACH)).end(bye('application_error', { 2: 'full: there is no seat' }))
+  await assert.rejects(settled(call), { code: 'application_error', appCode: 'full', retryable: false })
+})
+
 test('a session ends with these codes', async () => {
   for (const code of ended.filter(code => !['client_gone', 'displaced'].includes(code))) {
     const { session, a } = await joined(),

@@ -375,7 +375,9 @@ export class Caller extends Attachment {
     for (const settle of this.#attachWaiters) settle(error)
     const unknown =
       error instanceof BatonError
-        ? new BatonError(error.code, `${error.message}; the call has taken effect once or never`)
+        ? new BatonError(error.code, `${error.message}; the call has taken effect once or never`, {
+            appCode: error.appCode,
+          })
         : error
     for (const call of [...this.#sent.values(), ...this.#queue.splice(0)])
       call.reject(call.writes && call.attempt > 0 ? unknown : error)
