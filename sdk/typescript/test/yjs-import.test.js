@@ -51,3 +51,25 @@ test('an import obeys the rules of its type', async () => {
   await importYDoc(session, updateOf(5), { schemaVersion: 2 })
   assert.equal(await session.call('length'), 5)
 })
+
+test('an import refuses what is not exactly one update of the format V1', async () => {
+  const session = testSession(defineYDoc({ calls }))
+  const withMap = new Y.Doc()
+  withMap.getMap().set('key', 1)
+  const v2 = Y.convertUpdateFormatV1ToV2(updateOf(5))
+  for (const bytes of [
+    v2,
+    Y.convertUpdateFormatV1ToV2(updateOf(600_000)),
+    Y.encodeStateAsUpdateV2(withMap),
+    Buffer.concat([updateOf(1), updateOf(2)]),
+    updateOf(5).subarray(0, -1),
+    new Uint8Array(),
+  ]) {
+    await assert.rejects(importYDoc(session, bytes), {
+      appCode: 'invalid_update',
+      message: /convertUpdateFormatV2ToV1/,
+    })
+  }
+  await importYDoc(session, Y.convertUpdateFormatV2ToV1(v2))
+  assert.equal(await session.call('length'), 5)
+})

@@ -20,7 +20,7 @@ export interface Decoded {
  * the document lacks.
  */
 export function inspect(doc: Y.Doc, update: Uint8Array): Decoded {
-  const { structs, ds } = decodeStructs(update)
+  const { structs, ds } = decodeWhole(update)
   checkStructs(structs)
   const clockOf = simulate(doc, structs)
   for (const [client, ranges] of ds.clients)
@@ -28,8 +28,30 @@ export function inspect(doc: Y.Doc, update: Uint8Array): Decoded {
   return { structs, ds: Y.mergeDeleteSets([ds]) }
 }
 
-export function decodeStructs(update: Uint8Array): Decoded {
-  const { structs, ds } = Y.decodeUpdate(update)
+/** Yjs ignores the bytes after an update, and reads many an update of the format V2 as an empty one with such bytes. */
+function decodeWhole(update: Uint8Array): Decoded {
+  let input!: Y.UpdateDecoderV1['restDecoder']
+  class Decoder extends Y.UpdateDecoderV1 {
+    constructor(bytes: typeof input) {
+      super(bytes)
+      input = bytes
+    }
+  }
+  let cause: unknown
+  try {
+    const decoded = decodeStructs(update, Decoder)
+    if (input.pos === update.length) return decoded
+  } catch (error) {
+    cause = error
+  }
+  throw invalid(
+    'Yjs cannot read it as one update of the format V1; convert V2 with Y.convertUpdateFormatV2ToV1, and join updates with Y.mergeUpdates',
+    cause,
+  )
+}
+
+export function decodeStructs(update: Uint8Array, Decoder = Y.UpdateDecoderV1): Decoded {
+  const { structs, ds } = Y.decodeUpdateV2(update, Decoder)
   return { structs: structs.filter((struct): struct is Struct => !(struct instanceof Y.Skip)), ds }
 }
 
