@@ -1,5 +1,5 @@
 import { checkName, type Failure } from './protocol.js'
-import { isRefusal } from './refusals.js'
+import { InvalidValueError, isRefusal } from './refusals.js'
 
 /**
  * Refuses a request with a code that clients can compare, such as `sold_out`. Nothing is changed.
@@ -41,7 +41,8 @@ export function toFailure(thrown: unknown, isRequest = false): Failure {
   const errors = listCauses(thrown)
   const coded = thrown instanceof AppError ? thrown : isRequest ? errors.find(isRefusal) : undefined
   // Users get the text that goes with a code, so it must not be that of an error which only wraps a refusal.
-  const text = coded?.message ?? (thrown instanceof Error ? thrown.message : thrown)
+  const codedText = coded instanceof InvalidValueError ? coded.summary : coded?.message
+  const text = codedText ?? (thrown instanceof Error ? thrown.message : thrown)
   const message =
     typeof text === 'string' ? text.slice(0, maxMessageLength) : 'the handler threw a value that is not an Error'
   const failure: Failure = { code: coded?.code ?? 'handler_error', message }

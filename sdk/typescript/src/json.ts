@@ -22,10 +22,11 @@ function encodeChecked(value: unknown, subject: string, isStored: boolean): stri
   if (value === undefined) return undefined
   hasNegativeZero = false
   const loss = findLoss(value, 0, isStored)
-  if (loss)
-    throw new InvalidValueError(
-      `${subject} is not JSON: ${loss.path && loss.what ? `at ${loss.path} ` : ''}${loss.what ? `it contains ${loss.what}` : tooDeep}`,
-    )
+  if (loss) {
+    const place = loss.path && loss.what ? `at ${loss.path} ` : ''
+    const reason = loss.what ? `it contains ${loss.what}` : tooDeep
+    throw new InvalidValueError(`${subject} is not JSON: ${place}${reason}`, `${subject} is not JSON: ${reason}`)
+  }
   return hasNegativeZero ? stringifyExactly(value) : JSON.stringify(value)
 }
 

@@ -19,6 +19,7 @@ export function recipientId(recipient: Recipient): string {
   if (typeof id !== 'string' || id === '')
     throw new InvalidValueError(
       `invalid recipient ${JSON.stringify(recipient)}: pass a member, { tab }, or the id of either`,
+      'invalid recipient: pass a member, { tab }, or the id of either',
     )
   return id
 }

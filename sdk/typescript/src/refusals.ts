@@ -3,6 +3,14 @@
 /** Refuses a value, a key or a name. */
 export class InvalidValueError extends TypeError {
   readonly code = 'bad_payload'
+
+  /** The caller of the handler gets `summary`, so that must not quote the value or its keys. The log gets `message`. */
+  constructor(
+    message: string,
+    readonly summary = message,
+  ) {
+    super(message)
+  }
 }
 
 /** Refuses what exceeds a fixed limit. */

@@ -53,6 +53,7 @@ export function parse(schema: Schema | undefined, value: unknown, subject: strin
     result.catch(() => {})
     throw new InvalidValueError(`the schema of ${subject} must not be asynchronous`)
   }
-  if (result.issues) throw new InvalidValueError(describeIssues(subject, result.issues))
+  if (result.issues)
+    throw new InvalidValueError(describeIssues(subject, result.issues), `${subject} does not match its schema`)
   return result.value
 }

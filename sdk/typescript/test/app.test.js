@@ -451,6 +451,6 @@ test('an integer that a handler in another language has stored is neither rounde
   const run = JSON.stringify([peer.run('id', { ...read, state: { order: { id: 'ID', count: 0 } } })])
   peer.socket.send(run.replace('"ID"', '9007199254740993'))
   assert.equal((await peer.receive()).reply, '9007199254740993')
-  assert.match((await peer.exchange('count')).error.message, /at \.id it contains a BigInt/)
+  assert.match((await peer.exchange('count')).error.message, /is not JSON: it contains a BigInt/)
   assert.deepEqual((await peer.exchange('convert')).put, { order: { id: '9007199254740993', count: 0 } })
 })

@@ -232,8 +232,9 @@ test('a value that would not come back as it is, is refused everywhere', async (
   )
   assert.deepEqual(await session.call('reply'), [{ b: plain[0].b }, {}, { a: [{}] }])
   await assert.rejects(session.call('date'), {
-    message: 'the reply is not JSON: at .list[0].at it contains a Date; use its getTime() or toISOString()',
+    message: 'the reply is not JSON: it contains a Date; use its getTime() or toISOString()',
   })
+  await assert.rejects(session.call('date'), ({ cause }) => cause.message.includes('at .list[0].at it contains a Date'))
 })
 
 test('topics and inputs with a schema are checked where a handler passes them', async () => {
@@ -255,9 +256,12 @@ test('topics and inputs with a schema are checked where a handler passes them', 
     { topic: 'item', value: { count: 1 } },
     { topic: 'any', value: 1 },
   ])
-  await assert.rejects(session.call('push', ['item', { count: '' }]), { message: /^item\.count: / })
+  await assert.rejects(
+    session.call('push', ['item', { count: '' }]),
+    ({ message, cause }) => message === 'item does not match its schema' && /^item\.count: /.test(cause.message),
+  )
   await assert.rejects(session.call('push', ['other']), { message: 'no topic "other": add it to topics' })
-  await assert.rejects(session.call('set', 'text'), { message: /^input: / })
+  await assert.rejects(session.call('set', 'text'), ({ cause }) => /^input: /.test(cause.message))
   assert.throws(() => defineSession({ ttlSeconds: 3600, inputs: { other: shape() } }), /neither an alarm nor a task/)
 })
 
@@ -280,4 +284,13 @@ test('mistakes in a handler fail it', async () => {
     const code = ['topic', 'write'].includes(name) ? 'bad_payload' : 'handler_error'
     await assert.rejects(session.call(name), { code })
   }
+})
+
+test('a user does not learn the keys of a state that is not JSON', async () => {
+  const calls = { spoil: tx => void (tx.state.resets.secret = new Date()) }
+  const tab = await testSession(defineSession({ ttlSeconds: 3600, state: { resets: {} }, calls })).join('ada')
+  await assert.rejects(tab.call('spoil'), {
+    code: 'bad_payload',
+    message: /^state\.resets is not JSON: it contains a Date/,
+  })
 })

@@ -187,7 +187,9 @@ export class Driver {
   #toError({ code, message, app_code: appCode }: ErrorBody): BatonError {
     const failures = this.#exceptions.map(thrown => ({ thrown, ...toFailure(thrown) }))
     const withText = failures.findLast(failure => message.endsWith(failure.message))
-    const cause = (withText ?? failures.findLast(failure => failure.code === code))?.thrown // a tab gets only the code
+    // A tab gets only the code of an exception, and so does any caller of a refusal.
+    const withCode = failures.findLast(({ thrown }) => toFailure(thrown, code === 'bad_payload').code === code)
+    const cause = (withText ?? withCode)?.thrown
     return new BatonError(code, message, { appCode, cause })
   }
 
