@@ -115,7 +115,7 @@ function ChatList({ status }: { status: string }) {
 
   return (
     <nav>
-      <a href={linkTo(`chat:${user}:${crypto.randomUUID()}`)}>New chat</a>
+      <a href={linkTo(`chat:${encodeURIComponent(user)}:${crypto.randomUUID()}`)}>New chat</a>
       {chats.map(({ id, order, summary }) => (
         <a key={id} href={linkTo(id)}>
           {summary.title} <time>{new Date(order).toLocaleString()}</time>
@@ -126,5 +126,5 @@ function ChatList({ status }: { status: string }) {
 }
 
 createRoot(document.body.appendChild(document.createElement('div'))).render(
-  <Chat id={params.get('id') ?? `chat:${user}:first`} />,
+  <Chat id={params.get('id') ?? `chat:${encodeURIComponent(user)}:first`} />,
 )

@@ -229,6 +229,7 @@ func TestFollowedQueryWaitsForItsRate(t *testing.T) {
 		w := newFollowWorld(t)
 		link := &rationedLink{fakeLink: w.listener.link, rations: make(chan struct{})}
 		s := w.workers["a"].findSession("s")
+		synctest.Wait() // the stream's goroutine has read the former link
 		s.mu.Lock()
 		s.order.Back().Value.(*queue).att.link = link
 		s.mu.Unlock()

@@ -121,6 +121,9 @@ func (h loginHooks) Authorize(ctx context.Context, session string, user login.Us
 	if row.GetIsNew() && h.w.canCreate(session) { // the hook must see what the creation stores
 		replica.close()
 		_, err := h.w.cfg.Call(ctx, session, wire.CreateMethod, nil)
+		if wire.CodeOf(err) == wire.Code_APPLICATION_ERROR && user.Name != row.GetIdentity() {
+			err = wire.Errorf(wire.Code_RETRY, "the session of another user was refused, and is being closed: retry")
+		}
 		return a, cmp.Or(err, handler.ErrUpgraded)
 	}
 	replica.session.AddWork(row)

@@ -112,8 +112,13 @@ func TestFailedOnCreateIsRetried(t *testing.T) {
 func TestAppErrorInOnCreateLeavesNoSession(t *testing.T) {
 	run(t, func(mux *server.Mux) {
 		mux.HandleType("doc:", server.SessionType{
-			TTL:           baton.TTLNever,
-			OnCreate:      func(*server.Tx) error { return baton.AppError("plan", "upgrade your plan") },
+			TTL: baton.TTLNever,
+			OnCreate: func(tx *server.Tx) error {
+				if tx.Identity().Name == "bob" {
+					return nil
+				}
+				return baton.AppError("plan", "upgrade your plan")
+			},
 			AuthorizeOpen: func(context.Context, server.Login) (bool, error) { return true, nil },
 			Authorize:     func(*server.View, server.Login) (baton.Permission, error) { return baton.PermitClose, nil },
 		})
@@ -126,6 +131,12 @@ func TestAppErrorInOnCreateLeavesNoSession(t *testing.T) {
 		rig.Must(t, err)
 		a.Advance(5 * time.Second)
 		a.wantToExist(false, "doc:login", "doc:node")
+
+		// Only the opener is refused.
+		_, err = a.Login("ada", "doc:wanted", baton.JoinOptions{Open: true})
+		wantCode(t, err, baton.CodeApplicationError)
+		_, err = a.Login("bob", "doc:wanted", baton.JoinOptions{Open: true})
+		rig.Must(t, err)
 	})
 }
 

@@ -107,7 +107,7 @@ export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<
 
 /**
  * Declares a session type that holds one chat. `respond` returns the result of `streamText`. It runs for each request of a page, and
- * again after a crash. By default the user ada may open and use the chats `TYPE:ada:NAME`, where NAME has no colon, unless
+ * again after a crash. By default the user ada may open and use the chats `TYPE:ada:NAME`, with her name percent-encoded, unless
  * another user is their opener. It throws a TypeError if one of your fields, collections or handlers has a name that the
  * chat needs.
  */
@@ -181,9 +181,14 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
   } as any) as any
 }
 
-/** Returns the USER of an id `TYPE:USER:NAME`. An identity may contain colons, so NAME must not, or an id would name two users. */
+/** Returns the USER of an id `TYPE:USER:NAME`. USER is percent-encoded, so it has no colon, and no id names two users. */
 function userOf(id: string): string | undefined {
-  return /^[^:]*:(.+):[^:]*$/.exec(id)?.[1]
+  const [, user, name] = id.split(':')
+  try {
+    return user && name !== undefined ? decodeURIComponent(user) : undefined
+  } catch {
+    return undefined // the encoding is malformed
+  }
 }
 
 async function runSweep(tx: ChatTx): Promise<void> {

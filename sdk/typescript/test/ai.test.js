@@ -737,7 +737,9 @@ test('a chat belongs to its opener, or else to the one user whom its id names', 
   })
   for (const [id, opener, owner, other] of [
     ['chat:ada:1', undefined, 'ada', 'bob'],
-    ['chat:org:ada:1', undefined, 'org:ada', 'org'],
+    ['chat:org%3Aada:1', undefined, 'org:ada', 'org'],
+    ['chat:ada:note:1', undefined, 'ada', 'ada:note'],
+    ['chat:100%:1', undefined, undefined, '100%'],
     ['chat:ada:2', 'bob', 'bob', 'ada'],
     ['chat:ada:old:1', 'ada', 'ada', 'ada:old'],
     ['chat:ada', undefined, undefined, 'ada'],
@@ -747,8 +749,8 @@ test('a chat belongs to its opener, or else to the one user whom its id names', 
     if (owner) await session.login(owner)
     await assert.rejects(session.login(other), denied, id)
   }
-  await assert.rejects(cluster.login('chat:org:ada:2', 'org', { open: true }), { code: 'unknown_session' })
-  await cluster.login('chat:org:ada:2', 'org:ada', { open: true })
+  await assert.rejects(cluster.login('chat:org%3Aada:2', 'org', { open: true }), { code: 'unknown_session' })
+  await cluster.login('chat:org%3Aada:2', 'org:ada', { open: true })
 })
 
 test("a user has the chat that another user's message has opened", async () => {
