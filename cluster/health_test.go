@@ -246,7 +246,10 @@ func TestCutOffNodeIsNotWell(t *testing.T) {
 				lost, others = others[0], []*testNode{lost, others[1]}
 			}
 			lost.c.group.Transport().SetIsolated(true)
-			rig.Eventually(t, "it has no leader", func() bool { return hasFault(lost, group.FaultLeader) })
+			// The fault cut_off soon replaces no_leader, so a slow test may see only the former.
+			rig.Eventually(t, "it has no leader", func() bool {
+				return hasFault(lost, group.FaultLeader) || hasFault(lost, group.FaultCutOff)
+			})
 			for _, n := range others {
 				rig.Eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
 			}
