@@ -123,7 +123,7 @@ type Meter interface {
 	ChargeWrites(bytes int)
 	// AwaitRun blocks until a query that the client follows may run again. It fails only if ctx ends.
 	AwaitRun(ctx context.Context) error
-	// ChargeRun accounts for the bytes of the input and the reply of such a run. It must not block.
+	// ChargeRun counts the input and the reply of a followed query towards the rate of its user. It must not block.
 	ChargeRun(bytes int)
 }
 

@@ -196,7 +196,7 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 	u.reportFailure(s)
 }
 
-// reportFailure lets the session's clients and next calls find u.failure. s.mu is held.
+// reportFailure keeps the session active after a failed hook, and releases the clients that wait to join. s.mu is held.
 func (u *upgrade) reportFailure(s *session) {
 	s.keepActive() // so that the next call finds the failure and its pause
 	if s.act != nil {

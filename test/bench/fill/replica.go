@@ -118,7 +118,7 @@ func (r *replica) openCommand(i int) *wire.Command {
 	}}}
 }
 
-// writeCommand returns the first call of a node to session i, whose Open has returned row.
+// writeCommand returns the first Write of session number i. The parameter row is the result of its Open.
 func (r *replica) writeCommand(i int, row *wire.SessionRow) *wire.Command {
 	seq := uint64(i) + 1
 	w := &wire.Write{
