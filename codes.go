@@ -54,6 +54,9 @@ const (
 	CodeTaskRunning    = Code(wire.Code_TASK_RUNNING)
 	CodeTaskSuperseded = Code(wire.Code_TASK_SUPERSEDED)
 	CodeTaskLost       = Code(wire.Code_TASK_LOST)
+	CodeTaskHeld       = Code(wire.Code_TASK_HELD)
+	CodeStepMisuse     = Code(wire.Code_STEP_MISUSE)
+	CodeWaitEnded      = Code(wire.Code_WAIT_ENDED)
 
 	// No node can read the session's state version, or the state could not be upgraded.
 	CodeStateTooNew   = Code(wire.Code_STATE_TOO_NEW)

@@ -28,6 +28,8 @@ type TypedTask[In any] struct {
 // or the loss of its node, until an attempt succeeds or the attempts are used up. A node that shuts
 // down lets its attempts finish for Config.TaskGrace.
 //
+// A task that uses [Step] or [WaitFor] is a workflow: it keeps its progress, and can wait for days.
+//
 // An attempt whose context has ended before run returns has failed, also if run returns nil. Its result is dropped.
 //
 // run is not retried if its error is [Permanent], or is or wraps a refusal that another attempt would meet again, such
@@ -205,8 +207,8 @@ func (t *TaskCtx) Session() string { return t.attempt.Session }
 // Key returns the task's key; see [TypedTask.WithKey].
 func (t *TaskCtx) Key() string { return t.attempt.Key }
 
-// Attempt returns the number of this attempt, from 1.
-func (t *TaskCtx) Attempt() int { return int(t.attempt.Number) }
+// Attempt returns the number of this attempt, from 1. Each [Step] counts its own attempts.
+func (t *TaskCtx) Attempt() int { return int(t.attempt.Steps.Current().Number) }
 
 // IdempotencyKey returns 32 hexadecimal digits that are the same for all attempts of this task, and
 // for no other task; see [Fence.IdempotencyKey]. Pass it to services that deduplicate requests.
@@ -251,9 +253,9 @@ func (t *TaskCtx) Checkpoint(v any) error {
 }
 
 // Resume decodes the last checkpoint of the earlier attempts into the value that v points to, and
-// reports whether there was a checkpoint.
+// reports whether there was a checkpoint. A checkpoint that was saved in a [Step] ends with that step.
 func (t *TaskCtx) Resume(v any) (bool, error) {
-	return decodeCheckpoint(t.attempt.Checkpoint, v, t.attempt.Name)
+	return decodeCheckpoint(t.attempt.Steps.Current().Checkpoint, v, t.attempt.Name)
 }
 
 // taskDefinitions returns the Mux's tasks for a task.Runner, wrapped in the middleware.
@@ -277,6 +279,7 @@ func (m *Mux) taskDefinitions() map[string]*task.Definition {
 
 // awaitTasks waits until a node's attempts have ended, for at most grace.
 func awaitTasks(ctx context.Context, tasks *task.Runner, grace time.Duration, clock env.Clock, log *slog.Logger) {
+	tasks.Drain()
 	running := tasks.Stats().Running
 	if running == 0 {
 		return

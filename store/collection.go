@@ -51,7 +51,7 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 // checkItems validates the changes of one collection's items without reference to the state.
 func checkItems(change *wire.CollectionChange) wire.Code {
 	items, bytesMax := change.GetItems(), wire.ValueBytesMax
-	if wire.IsOutputList(change.GetName()) {
+	if wire.IsOutputList(change.GetName()) || wire.IsJournal(change.GetName()) {
 		bytesMax = wire.OutputBytesMax
 	}
 	for i, c := range items {

@@ -176,6 +176,10 @@ const (
 	// Collections.
 	Code_COLLECTIONS_FULL Code = 420 // the session has as many collections, or as many bytes in them, as it may
 	Code_TOO_MANY_ITEMS   Code = 421 // one run of a handler has read or changed as many items as it may
+	// Steps of tasks.
+	Code_STEP_MISUSE Code = 440 // a task has used steps in a way that cannot be replayed
+	Code_WAIT_ENDED  Code = 441 // the wait has an outcome, or its task has ended
+	Code_TASK_HELD   Code = 442 // the task's code does not fit the steps that the task has recorded
 	// Upgrades.
 	Code_UPGRADE_NOT_FINAL Code = 460 // the request needs a feature level that the cluster does not have yet
 	// Cells.
@@ -315,6 +319,9 @@ var (
 		401: "APP_CRASHED",
 		420: "COLLECTIONS_FULL",
 		421: "TOO_MANY_ITEMS",
+		440: "STEP_MISUSE",
+		441: "WAIT_ENDED",
+		442: "TASK_HELD",
 		460: "UPGRADE_NOT_FINAL",
 		500: "OTHER_CELL",
 		501: "UNKNOWN_CELL",
@@ -449,6 +456,9 @@ var (
 		"APP_CRASHED":            401,
 		"COLLECTIONS_FULL":       420,
 		"TOO_MANY_ITEMS":         421,
+		"STEP_MISUSE":            440,
+		"WAIT_ENDED":             441,
+		"TASK_HELD":              442,
 		"UPGRADE_NOT_FINAL":      460,
 		"OTHER_CELL":             500,
 		"UNKNOWN_CELL":           501,
@@ -607,7 +617,7 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rREASON_FAILED\x10\x01\x12\x14\n" +
 	"\x10REASON_CANCELLED\x10\x02\x12\x0f\n" +
 	"\vREASON_LOST\x10\x03\x12\x13\n" +
-	"\x0fREASON_TOO_SLOW\x10\x04*\x92\x14\n" +
+	"\x0fREASON_TOO_SLOW\x10\x04*\xc5\x14\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -748,7 +758,11 @@ const file_wire_code_proto_rawDesc = "" +
 	"\x06NO_APP\x10\x90\x03\x12\x10\n" +
 	"\vAPP_CRASHED\x10\x91\x03\x12\x15\n" +
 	"\x10COLLECTIONS_FULL\x10\xa4\x03\x12\x13\n" +
-	"\x0eTOO_MANY_ITEMS\x10\xa5\x03\x12\x16\n" +
+	"\x0eTOO_MANY_ITEMS\x10\xa5\x03\x12\x10\n" +
+	"\vSTEP_MISUSE\x10\xb8\x03\x12\x0f\n" +
+	"\n" +
+	"WAIT_ENDED\x10\xb9\x03\x12\x0e\n" +
+	"\tTASK_HELD\x10\xba\x03\x12\x16\n" +
 	"\x11UPGRADE_NOT_FINAL\x10\xcc\x03\x12\x0f\n" +
 	"\n" +
 	"OTHER_CELL\x10\xf4\x03\x12\x11\n" +

@@ -5651,12 +5651,13 @@ type TimerState struct {
 	Kept   *KeptFailure  `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
 	Stream *StreamRecord `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The remaining fields belong to tasks.
-	Attempts          uint32      `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun
+	Attempts          uint32      `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun since the last step or wait
 	Checkpoint        []byte      `protobuf:"bytes,12,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	CheckpointOutputs uint64      `protobuf:"varint,13,opt,name=checkpoint_outputs,json=checkpointOutputs,proto3" json:"checkpoint_outputs,omitempty"` // outputs that were sent before the checkpoint
 	Result            *Reply      `protobuf:"bytes,14,opt,name=result,proto3" json:"result,omitempty"`                                                 // set when the task has ended: its result handler runs next
 	Traceparent       string      `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
 	Losses            *TaskLosses `protobuf:"bytes,16,opt,name=losses,proto3" json:"losses,omitempty"`
+	Waiting           string      `protobuf:"bytes,17,opt,name=waiting,proto3" json:"waiting,omitempty"` // the key in the journal of the wait that times out when the timer is due
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -5775,6 +5776,13 @@ func (x *TimerState) GetLosses() *TaskLosses {
 		return x.Losses
 	}
 	return nil
+}
+
+func (x *TimerState) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
 }
 
 // StreamRecord is the state of a stream. The messages for its client are in the list StreamList(id).
@@ -5980,7 +5988,7 @@ func (x *TaskLosses) GetAlike() uint32 {
 }
 
 // KeptFailure is an alarm, a task's result or a returned message that neither its handler nor a hook has applied.
-// It waits for an operator.
+// It waits for an operator. It also describes why a task is held; later then counts the task's further tries.
 type KeptFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cause         uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"`
@@ -6129,6 +6137,7 @@ type TaskReport struct {
 	Losses            *TaskLosses            `protobuf:"bytes,8,opt,name=losses,proto3" json:"losses,omitempty"`                   // if set, replaces those of the timer
 	Postponed         bool                   `protobuf:"varint,9,opt,name=postponed,proto3" json:"postponed,omitempty"`            // with retry_us: the task's function has not begun, so the next attempt has the same number
 	StreamSends       []*StreamSend          `protobuf:"bytes,10,rep,name=stream_sends,json=streamSends,proto3" json:"stream_sends,omitempty"`
+	Steps             *StepReport            `protobuf:"bytes,11,opt,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6228,6 +6237,85 @@ func (x *TaskReport) GetStreamSends() []*StreamSend {
 	return nil
 }
 
+func (x *TaskReport) GetSteps() *StepReport {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+// StepReport is the part of a TaskReport that concerns the task's steps.
+type StepReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Outcomes      []*Change              `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`               // items for the journal
+	Advances      bool                   `protobuf:"varint,2,opt,name=advances,proto3" json:"advances,omitempty"`              // the task has passed its last step or group, and the next has attempts of its own
+	LimitUs       uint64                 `protobuf:"varint,3,opt,name=limit_us,json=limitUs,proto3" json:"limit_us,omitempty"` // with advances, if the attempt goes on: when it now times out
+	Wait          string                 `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`                       // the key of a wait that begins; retry_us is its timeout
+	Hold          *KeptFailure           `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`                       // why the task is held
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepReport) Reset() {
+	*x = StepReport{}
+	mi := &file_wire_log_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepReport) ProtoMessage() {}
+
+func (x *StepReport) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *StepReport) GetOutcomes() []*Change {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+func (x *StepReport) GetAdvances() bool {
+	if x != nil {
+		return x.Advances
+	}
+	return false
+}
+
+func (x *StepReport) GetLimitUs() uint64 {
+	if x != nil {
+		return x.LimitUs
+	}
+	return 0
+}
+
+func (x *StepReport) GetWait() string {
+	if x != nil {
+		return x.Wait
+	}
+	return ""
+}
+
+func (x *StepReport) GetHold() *KeptFailure {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
+}
+
 // StreamSend is a message of a task for a stream's client.
 type StreamSend struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6239,7 +6327,7 @@ type StreamSend struct {
 
 func (x *StreamSend) Reset() {
 	*x = StreamSend{}
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6251,7 +6339,7 @@ func (x *StreamSend) String() string {
 func (*StreamSend) ProtoMessage() {}
 
 func (x *StreamSend) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[49]
+	mi := &file_wire_log_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6279,15 +6367,16 @@ func (x *StreamSend) GetMessage() []byte {
 // TaskReceipt is the reply to a TaskReport. It lists streams to which the report has sent messages.
 type TaskReceipt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Closed        []string               `protobuf:"bytes,1,rep,name=closed,proto3" json:"closed,omitempty"`       // their messages were dropped
-	Congested     []string               `protobuf:"bytes,2,rep,name=congested,proto3" json:"congested,omitempty"` // their backlog is above StreamBacklogHigh
+	Closed        []string               `protobuf:"bytes,1,rep,name=closed,proto3" json:"closed,omitempty"`                            // their messages were dropped
+	Congested     []string               `protobuf:"bytes,2,rep,name=congested,proto3" json:"congested,omitempty"`                      // their backlog is above StreamBacklogHigh
+	HadOutcome    bool                   `protobuf:"varint,3,opt,name=had_outcome,json=hadOutcome,proto3" json:"had_outcome,omitempty"` // a step of the report had an outcome already, which it keeps
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TaskReceipt) Reset() {
 	*x = TaskReceipt{}
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6299,7 +6388,7 @@ func (x *TaskReceipt) String() string {
 func (*TaskReceipt) ProtoMessage() {}
 
 func (x *TaskReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[50]
+	mi := &file_wire_log_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6324,19 +6413,27 @@ func (x *TaskReceipt) GetCongested() []string {
 	return nil
 }
 
+func (x *TaskReceipt) GetHadOutcome() bool {
+	if x != nil {
+		return x.HadOutcome
+	}
+	return false
+}
+
 // TaskCall is the payload of TaskCallMethod: a call that an attempt makes of its own session.
 type TaskCall struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       *AttemptRef            `protobuf:"bytes,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Method        string                 `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
 	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	Step          *TaskReport            `protobuf:"bytes,4,opt,name=step,proto3" json:"step,omitempty"` // if the call is a step: the report that commits with it, once it has the reply as its outcome
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TaskCall) Reset() {
 	*x = TaskCall{}
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6348,7 +6445,7 @@ func (x *TaskCall) String() string {
 func (*TaskCall) ProtoMessage() {}
 
 func (x *TaskCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[51]
+	mi := &file_wire_log_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6380,6 +6477,13 @@ func (x *TaskCall) GetPayload() []byte {
 	return nil
 }
 
+func (x *TaskCall) GetStep() *TaskReport {
+	if x != nil {
+		return x.Step
+	}
+	return nil
+}
+
 // Cancel records the outcome CANCELLED for a seq, unless the request already ran. It is
 // never refused for lack of space.
 type Cancel struct {
@@ -6397,7 +6501,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6409,7 +6513,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[52]
+	mi := &file_wire_log_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6484,7 +6588,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6496,7 +6600,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[53]
+	mi := &file_wire_log_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6560,7 +6664,7 @@ type CloseSession struct {
 
 func (x *CloseSession) Reset() {
 	*x = CloseSession{}
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6572,7 +6676,7 @@ func (x *CloseSession) String() string {
 func (*CloseSession) ProtoMessage() {}
 
 func (x *CloseSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[54]
+	mi := &file_wire_log_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6617,7 +6721,7 @@ type RenewSession struct {
 
 func (x *RenewSession) Reset() {
 	*x = RenewSession{}
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6629,7 +6733,7 @@ func (x *RenewSession) String() string {
 func (*RenewSession) ProtoMessage() {}
 
 func (x *RenewSession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[55]
+	mi := &file_wire_log_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6673,7 +6777,7 @@ type CloseUnowned struct {
 
 func (x *CloseUnowned) Reset() {
 	*x = CloseUnowned{}
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6685,7 +6789,7 @@ func (x *CloseUnowned) String() string {
 func (*CloseUnowned) ProtoMessage() {}
 
 func (x *CloseUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[56]
+	mi := &file_wire_log_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6738,7 +6842,7 @@ type BeginRestore struct {
 
 func (x *BeginRestore) Reset() {
 	*x = BeginRestore{}
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6750,7 +6854,7 @@ func (x *BeginRestore) String() string {
 func (*BeginRestore) ProtoMessage() {}
 
 func (x *BeginRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[57]
+	mi := &file_wire_log_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6874,7 +6978,7 @@ type StageRestore struct {
 
 func (x *StageRestore) Reset() {
 	*x = StageRestore{}
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6886,7 +6990,7 @@ func (x *StageRestore) String() string {
 func (*StageRestore) ProtoMessage() {}
 
 func (x *StageRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[58]
+	mi := &file_wire_log_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6945,7 +7049,7 @@ type RestorePage struct {
 
 func (x *RestorePage) Reset() {
 	*x = RestorePage{}
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6957,7 +7061,7 @@ func (x *RestorePage) String() string {
 func (*RestorePage) ProtoMessage() {}
 
 func (x *RestorePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[59]
+	mi := &file_wire_log_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7014,7 +7118,7 @@ type EndRestore struct {
 
 func (x *EndRestore) Reset() {
 	*x = EndRestore{}
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7026,7 +7130,7 @@ func (x *EndRestore) String() string {
 func (*EndRestore) ProtoMessage() {}
 
 func (x *EndRestore) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[60]
+	mi := &file_wire_log_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7099,7 +7203,7 @@ type BindClose struct {
 
 func (x *BindClose) Reset() {
 	*x = BindClose{}
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7111,7 +7215,7 @@ func (x *BindClose) String() string {
 func (*BindClose) ProtoMessage() {}
 
 func (x *BindClose) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[61]
+	mi := &file_wire_log_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7161,7 +7265,7 @@ type Assign struct {
 
 func (x *Assign) Reset() {
 	*x = Assign{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7173,7 +7277,7 @@ func (x *Assign) String() string {
 func (*Assign) ProtoMessage() {}
 
 func (x *Assign) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7248,7 +7352,7 @@ type Inherit struct {
 
 func (x *Inherit) Reset() {
 	*x = Inherit{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7260,7 +7364,7 @@ func (x *Inherit) String() string {
 func (*Inherit) ProtoMessage() {}
 
 func (x *Inherit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7321,7 +7425,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7333,7 +7437,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7389,7 +7493,7 @@ type BeginMigration struct {
 
 func (x *BeginMigration) Reset() {
 	*x = BeginMigration{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7401,7 +7505,7 @@ func (x *BeginMigration) String() string {
 func (*BeginMigration) ProtoMessage() {}
 
 func (x *BeginMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7514,7 +7618,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7526,7 +7630,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7567,7 +7671,7 @@ type CommitPivot struct {
 
 func (x *CommitPivot) Reset() {
 	*x = CommitPivot{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7579,7 +7683,7 @@ func (x *CommitPivot) String() string {
 func (*CommitPivot) ProtoMessage() {}
 
 func (x *CommitPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7645,7 +7749,7 @@ type BatchedPivot struct {
 
 func (x *BatchedPivot) Reset() {
 	*x = BatchedPivot{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7657,7 +7761,7 @@ func (x *BatchedPivot) String() string {
 func (*BatchedPivot) ProtoMessage() {}
 
 func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7706,7 +7810,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7718,7 +7822,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7754,7 +7858,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7766,7 +7870,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7813,7 +7917,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7825,7 +7929,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7892,7 +7996,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7904,7 +8008,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7955,7 +8059,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7967,7 +8071,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8005,7 +8109,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8017,7 +8121,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8059,7 +8163,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8071,7 +8175,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8098,7 +8202,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8110,7 +8214,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8136,7 +8240,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8148,7 +8252,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8179,7 +8283,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8191,7 +8295,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8256,7 +8360,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8268,7 +8372,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8313,7 +8417,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8325,7 +8429,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8380,7 +8484,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8392,7 +8496,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8501,7 +8605,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8513,7 +8617,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8575,7 +8679,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8587,7 +8691,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8655,7 +8759,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8667,7 +8771,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8731,7 +8835,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8743,7 +8847,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8818,7 +8922,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8830,7 +8934,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8880,7 +8984,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8892,7 +8996,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8932,7 +9036,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8944,7 +9048,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9034,7 +9138,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9046,7 +9150,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9138,7 +9242,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9150,7 +9254,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9206,7 +9310,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9218,7 +9322,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9264,7 +9368,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9276,7 +9380,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9376,7 +9480,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9388,7 +9492,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9430,7 +9534,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9442,7 +9546,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9481,7 +9585,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9493,7 +9597,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9549,7 +9653,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9561,7 +9665,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9606,7 +9710,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9618,7 +9722,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9716,7 +9820,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9728,7 +9832,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9800,7 +9904,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9812,7 +9916,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9858,7 +9962,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9870,7 +9974,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9916,7 +10020,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9928,7 +10032,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9985,7 +10089,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9997,7 +10101,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10070,7 +10174,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10082,7 +10186,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10183,7 +10287,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10195,7 +10299,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10239,7 +10343,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10251,7 +10355,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10288,7 +10392,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10300,7 +10404,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10357,7 +10461,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10369,7 +10473,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10491,7 +10595,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10503,7 +10607,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10553,7 +10657,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10565,7 +10669,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10613,7 +10717,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10625,7 +10729,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10739,7 +10843,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10751,7 +10855,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10794,7 +10898,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10806,7 +10910,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10844,7 +10948,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10856,7 +10960,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10908,7 +11012,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10920,7 +11024,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11046,7 +11150,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11058,7 +11162,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11138,7 +11242,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11150,7 +11254,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11204,7 +11308,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11216,7 +11320,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11274,7 +11378,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11286,7 +11390,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11333,7 +11437,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11345,7 +11449,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11419,7 +11523,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11431,7 +11535,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11593,7 +11697,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11605,7 +11709,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11666,7 +11770,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11678,7 +11782,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11756,7 +11860,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11768,7 +11872,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11812,7 +11916,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11824,7 +11928,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11868,7 +11972,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11880,7 +11984,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11930,7 +12034,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11942,7 +12046,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11980,7 +12084,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11992,7 +12096,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12034,7 +12138,7 @@ type KeptBackupParts struct {
 
 func (x *KeptBackupParts) Reset() {
 	*x = KeptBackupParts{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12046,7 +12150,7 @@ func (x *KeptBackupParts) String() string {
 func (*KeptBackupParts) ProtoMessage() {}
 
 func (x *KeptBackupParts) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12074,7 +12178,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12086,7 +12190,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12118,7 +12222,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12130,7 +12234,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12177,7 +12281,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12189,7 +12293,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12243,7 +12347,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12255,7 +12359,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12311,7 +12415,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12323,7 +12427,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12352,7 +12456,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12364,7 +12468,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12408,7 +12512,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12420,7 +12524,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12566,7 +12670,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12578,7 +12682,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12654,7 +12758,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12666,7 +12770,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12722,7 +12826,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12734,7 +12838,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12813,7 +12917,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12825,7 +12929,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12917,7 +13021,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12929,7 +13033,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12972,7 +13076,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12984,7 +13088,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13080,7 +13184,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13092,7 +13196,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13246,7 +13350,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13258,7 +13362,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13293,7 +13397,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13305,7 +13409,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13349,7 +13453,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13361,7 +13465,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13446,7 +13550,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13458,7 +13562,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13508,7 +13612,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13520,7 +13624,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13655,7 +13759,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13667,7 +13771,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13996,7 +14100,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14008,7 +14112,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14206,7 +14310,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14218,7 +14322,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14401,7 +14505,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14413,7 +14517,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14451,7 +14555,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14463,7 +14567,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14516,7 +14620,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14528,7 +14632,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14585,7 +14689,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14597,7 +14701,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14641,7 +14745,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14653,7 +14757,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14790,7 +14894,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14802,7 +14906,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14832,7 +14936,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14844,7 +14948,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14885,7 +14989,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14897,7 +15001,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14920,7 +15024,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14932,7 +15036,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14978,7 +15082,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14990,7 +15094,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15048,7 +15152,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15060,7 +15164,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15111,7 +15215,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15123,7 +15227,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15184,7 +15288,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15196,7 +15300,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15356,7 +15460,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15368,7 +15472,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15489,7 +15593,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15501,7 +15605,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15555,7 +15659,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15567,7 +15671,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15667,7 +15771,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15679,7 +15783,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15730,7 +15834,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15742,7 +15846,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15827,7 +15931,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15839,7 +15943,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15877,7 +15981,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15889,7 +15993,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15936,7 +16040,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15948,7 +16052,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16056,7 +16160,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16068,7 +16172,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16123,7 +16227,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16135,7 +16239,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16205,7 +16309,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16217,7 +16321,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16288,7 +16392,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16300,7 +16404,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16335,7 +16439,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16347,7 +16451,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16385,7 +16489,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16397,7 +16501,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16448,7 +16552,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16460,7 +16564,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16497,7 +16601,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16509,7 +16613,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16544,7 +16648,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16556,7 +16660,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16584,7 +16688,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16596,7 +16700,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16618,7 +16722,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16630,7 +16734,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16663,7 +16767,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16675,7 +16779,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16730,7 +16834,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16742,7 +16846,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16793,7 +16897,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16805,7 +16909,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16855,7 +16959,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16867,7 +16971,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16972,7 +17076,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16984,7 +17088,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17016,7 +17120,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17028,7 +17132,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17078,7 +17182,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17090,7 +17194,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17121,7 +17225,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17133,7 +17237,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17179,7 +17283,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17191,7 +17295,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17243,7 +17347,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17255,7 +17359,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17300,7 +17404,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17312,7 +17416,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17354,7 +17458,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17366,7 +17470,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17446,7 +17550,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17458,7 +17562,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17493,7 +17597,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17505,7 +17609,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17527,7 +17631,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17539,7 +17643,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17568,7 +17672,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17580,7 +17684,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17616,7 +17720,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17628,7 +17732,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17706,7 +17810,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17718,7 +17822,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18187,7 +18291,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12*\n" +
 	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xff\x03\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\x99\x04\n" +
 	"\n" +
 	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
@@ -18204,7 +18308,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12checkpoint_outputs\x18\r \x01(\x04R\x11checkpointOutputs\x12,\n" +
 	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12 \n" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
-	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\"\x82\x03\n" +
+	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x18\n" +
+	"\awaiting\x18\x11 \x01(\tR\awaiting\"\x82\x03\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1f\n" +
@@ -18244,7 +18349,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04Step\x12\x10\n" +
 	"\fSTEP_HANDLER\x10\x00\x12\r\n" +
 	"\tSTEP_HOOK\x10\x01\x12\x10\n" +
-	"\fSTEP_DISCARD\x10\x02\"\xa7\x03\n" +
+	"\fSTEP_DISCARD\x10\x02\"\xd8\x03\n" +
 	"\n" +
 	"TaskReport\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
@@ -18259,18 +18364,29 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06losses\x18\b \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x1c\n" +
 	"\tpostponed\x18\t \x01(\bR\tpostponed\x12<\n" +
 	"\fstream_sends\x18\n" +
-	" \x03(\v2\x19.baton.wire.v1.StreamSendR\vstreamSends\">\n" +
+	" \x03(\v2\x19.baton.wire.v1.StreamSendR\vstreamSends\x12/\n" +
+	"\x05steps\x18\v \x01(\v2\x19.baton.wire.v1.StepReportR\x05steps\"\xba\x01\n" +
+	"\n" +
+	"StepReport\x121\n" +
+	"\boutcomes\x18\x01 \x03(\v2\x15.baton.wire.v1.ChangeR\boutcomes\x12\x1a\n" +
+	"\badvances\x18\x02 \x01(\bR\badvances\x12\x19\n" +
+	"\blimit_us\x18\x03 \x01(\x04R\alimitUs\x12\x12\n" +
+	"\x04wait\x18\x04 \x01(\tR\x04wait\x12.\n" +
+	"\x04hold\x18\x05 \x01(\v2\x1a.baton.wire.v1.KeptFailureR\x04hold\">\n" +
 	"\n" +
 	"StreamSend\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\fR\amessage\"C\n" +
+	"\amessage\x18\x02 \x01(\fR\amessage\"d\n" +
 	"\vTaskReceipt\x12\x16\n" +
 	"\x06closed\x18\x01 \x03(\tR\x06closed\x12\x1c\n" +
-	"\tcongested\x18\x02 \x03(\tR\tcongested\"q\n" +
+	"\tcongested\x18\x02 \x03(\tR\tcongested\x12\x1f\n" +
+	"\vhad_outcome\x18\x03 \x01(\bR\n" +
+	"hadOutcome\"\xa0\x01\n" +
 	"\bTaskCall\x123\n" +
 	"\aattempt\x18\x01 \x01(\v2\x19.baton.wire.v1.AttemptRefR\aattempt\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
-	"\apayload\x18\x03 \x01(\fR\apayload\"\xb4\x01\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\x12-\n" +
+	"\x04step\x18\x04 \x01(\v2\x19.baton.wire.v1.TaskReportR\x04step\"\xb4\x01\n" +
 	"\x06Cancel\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -19471,7 +19587,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 201)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 202)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -19535,162 +19651,163 @@ var file_wire_log_proto_goTypes = []any{
 	(*KeptFailure)(nil),       // 59: baton.wire.v1.KeptFailure
 	(*ResolveFailure)(nil),    // 60: baton.wire.v1.ResolveFailure
 	(*TaskReport)(nil),        // 61: baton.wire.v1.TaskReport
-	(*StreamSend)(nil),        // 62: baton.wire.v1.StreamSend
-	(*TaskReceipt)(nil),       // 63: baton.wire.v1.TaskReceipt
-	(*TaskCall)(nil),          // 64: baton.wire.v1.TaskCall
-	(*Cancel)(nil),            // 65: baton.wire.v1.Cancel
-	(*Ack)(nil),               // 66: baton.wire.v1.Ack
-	(*CloseSession)(nil),      // 67: baton.wire.v1.CloseSession
-	(*RenewSession)(nil),      // 68: baton.wire.v1.RenewSession
-	(*CloseUnowned)(nil),      // 69: baton.wire.v1.CloseUnowned
-	(*BeginRestore)(nil),      // 70: baton.wire.v1.BeginRestore
-	(*StageRestore)(nil),      // 71: baton.wire.v1.StageRestore
-	(*RestorePage)(nil),       // 72: baton.wire.v1.RestorePage
-	(*EndRestore)(nil),        // 73: baton.wire.v1.EndRestore
-	(*BindClose)(nil),         // 74: baton.wire.v1.BindClose
-	(*Assign)(nil),            // 75: baton.wire.v1.Assign
-	(*Inherit)(nil),           // 76: baton.wire.v1.Inherit
-	(*Expire)(nil),            // 77: baton.wire.v1.Expire
-	(*BeginMigration)(nil),    // 78: baton.wire.v1.BeginMigration
-	(*Label)(nil),             // 79: baton.wire.v1.Label
-	(*CommitPivot)(nil),       // 80: baton.wire.v1.CommitPivot
-	(*BatchedPivot)(nil),      // 81: baton.wire.v1.BatchedPivot
-	(*AbortMigration)(nil),    // 82: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),      // 83: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),          // 84: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),             // 85: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),        // 86: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),        // 87: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),        // 88: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 89: baton.wire.v1.Locate
-	(*Tick)(nil),              // 90: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 91: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 92: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 93: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 94: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 95: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 96: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 97: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 98: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 99: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 100: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 101: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 102: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 103: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 104: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 105: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 106: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 107: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 108: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 109: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 110: baton.wire.v1.SetLimits
-	(*Tuning)(nil),            // 111: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 112: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 113: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 114: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 115: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 116: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 117: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 118: baton.wire.v1.Maker
-	(*Trust)(nil),             // 119: baton.wire.v1.Trust
-	(*Credential)(nil),        // 120: baton.wire.v1.Credential
-	(*Succession)(nil),        // 121: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 122: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 123: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 124: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 125: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 126: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 127: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 128: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 129: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 130: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 131: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 132: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 133: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 134: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 135: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 136: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 137: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 138: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 139: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 140: baton.wire.v1.LockOut
-	(*KeptBackupParts)(nil),   // 141: baton.wire.v1.KeptBackupParts
-	(*RevokeAPIToken)(nil),    // 142: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 143: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 144: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 145: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 146: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 147: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 148: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 149: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 150: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 151: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 152: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 153: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 154: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 155: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 156: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 157: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 158: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 159: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 160: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 161: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 162: baton.wire.v1.Migration
-	(*Job)(nil),               // 163: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 164: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 165: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 166: baton.wire.v1.Revocation
-	(*Row)(nil),               // 167: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 168: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 169: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 170: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 171: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 172: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 173: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 174: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 175: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 176: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 177: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 178: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 179: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 180: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 181: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 182: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 183: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 184: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 185: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 186: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 187: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 188: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 189: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 190: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 191: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 192: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 193: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 194: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 195: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 196: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 197: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 198: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 199: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 200: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 201: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 202: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 203: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 204: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 205: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 206: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 207: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 208: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 209: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 210: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 211: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 212: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 213: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 214: baton.wire.v1.Code
-	(*Login)(nil),             // 215: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 216: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 217: baton.wire.v1.Permission
+	(*StepReport)(nil),        // 62: baton.wire.v1.StepReport
+	(*StreamSend)(nil),        // 63: baton.wire.v1.StreamSend
+	(*TaskReceipt)(nil),       // 64: baton.wire.v1.TaskReceipt
+	(*TaskCall)(nil),          // 65: baton.wire.v1.TaskCall
+	(*Cancel)(nil),            // 66: baton.wire.v1.Cancel
+	(*Ack)(nil),               // 67: baton.wire.v1.Ack
+	(*CloseSession)(nil),      // 68: baton.wire.v1.CloseSession
+	(*RenewSession)(nil),      // 69: baton.wire.v1.RenewSession
+	(*CloseUnowned)(nil),      // 70: baton.wire.v1.CloseUnowned
+	(*BeginRestore)(nil),      // 71: baton.wire.v1.BeginRestore
+	(*StageRestore)(nil),      // 72: baton.wire.v1.StageRestore
+	(*RestorePage)(nil),       // 73: baton.wire.v1.RestorePage
+	(*EndRestore)(nil),        // 74: baton.wire.v1.EndRestore
+	(*BindClose)(nil),         // 75: baton.wire.v1.BindClose
+	(*Assign)(nil),            // 76: baton.wire.v1.Assign
+	(*Inherit)(nil),           // 77: baton.wire.v1.Inherit
+	(*Expire)(nil),            // 78: baton.wire.v1.Expire
+	(*BeginMigration)(nil),    // 79: baton.wire.v1.BeginMigration
+	(*Label)(nil),             // 80: baton.wire.v1.Label
+	(*CommitPivot)(nil),       // 81: baton.wire.v1.CommitPivot
+	(*BatchedPivot)(nil),      // 82: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),    // 83: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),      // 84: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),          // 85: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),             // 86: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),        // 87: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),        // 88: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 89: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 90: baton.wire.v1.Locate
+	(*Tick)(nil),              // 91: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 92: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 93: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 94: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 95: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 96: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 97: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 98: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 99: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 100: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 101: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 102: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 103: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 104: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 105: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 106: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 107: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 108: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 109: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 110: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 111: baton.wire.v1.SetLimits
+	(*Tuning)(nil),            // 112: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 113: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 114: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 115: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 116: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 117: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 118: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 119: baton.wire.v1.Maker
+	(*Trust)(nil),             // 120: baton.wire.v1.Trust
+	(*Credential)(nil),        // 121: baton.wire.v1.Credential
+	(*Succession)(nil),        // 122: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 123: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 124: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 125: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 126: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 127: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 128: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 129: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 130: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 131: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 132: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 133: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 134: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 135: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 136: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 137: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 138: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 139: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 140: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 141: baton.wire.v1.LockOut
+	(*KeptBackupParts)(nil),   // 142: baton.wire.v1.KeptBackupParts
+	(*RevokeAPIToken)(nil),    // 143: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 144: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 145: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 146: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 147: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 148: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 149: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 150: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 151: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 152: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 153: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 154: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 155: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 156: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 157: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 158: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 159: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 160: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 161: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 162: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 163: baton.wire.v1.Migration
+	(*Job)(nil),               // 164: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 165: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 166: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 167: baton.wire.v1.Revocation
+	(*Row)(nil),               // 168: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 169: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 170: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 171: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),        // 172: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),         // 173: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 174: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 175: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 176: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 177: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 178: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 179: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 180: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 181: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 182: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 183: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 184: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 185: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 186: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 187: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 188: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 189: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 190: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 191: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 192: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 193: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 194: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 195: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 196: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 197: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 198: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 199: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 200: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 201: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 202: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 203: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 204: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 205: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 206: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 207: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 208: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 209: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 210: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 211: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 212: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 213: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 214: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 215: baton.wire.v1.Code
+	(*Login)(nil),             // 216: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 217: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 218: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -19703,95 +19820,95 @@ var file_wire_log_proto_depIdxs = []int32{
 	29,  // 7: baton.wire.v1.Command.detach:type_name -> baton.wire.v1.Detach
 	30,  // 8: baton.wire.v1.Command.claim:type_name -> baton.wire.v1.Claim
 	40,  // 9: baton.wire.v1.Command.write:type_name -> baton.wire.v1.Write
-	65,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
-	66,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
-	67,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
-	75,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	77,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	78,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	80,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	82,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	83,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	88,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	89,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	90,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	94,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	95,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	96,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	97,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	66,  // 10: baton.wire.v1.Command.cancel:type_name -> baton.wire.v1.Cancel
+	67,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
+	68,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
+	76,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
+	78,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	79,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	81,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	83,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	84,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	89,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	90,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	91,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	95,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	96,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	97,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	98,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	98,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	99,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	100, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	126, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	133, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
-	76,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	101, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	110, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	114, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	147, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	145, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	115, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	143, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	144, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	84,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	91,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	117, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	142, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	171, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	191, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	192, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	193, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	194, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	195, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	196, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	197, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	198, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	199, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	200, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	201, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	202, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	203, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	204, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	205, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	206, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	208, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	209, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	74,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	85,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	188, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	187, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	86,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	87,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	69,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	70,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	71,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	73,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	139, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	210, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	211, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	68,  // 78: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
-	214, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	99,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	100, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	101, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	127, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	134, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	77,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
+	102, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	111, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	115, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	148, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	146, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	116, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	144, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	145, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	85,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	92,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	118, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	143, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	172, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	192, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	193, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	194, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	195, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	196, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	197, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	198, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	199, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	200, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	201, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	202, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	203, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	204, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	205, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	206, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	207, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	209, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	210, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	75,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	86,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	189, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	188, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	87,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	88,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	70,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	71,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	72,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	74,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	140, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	211, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	212, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	69,  // 78: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
+	215, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 80: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	161, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	162, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	162, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	163, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 83: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 84: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	163, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	104, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	183, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	164, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	105, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	184, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 88: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 89: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	214, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	215, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 91: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	190, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	191, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 93: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 94: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 95: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 96: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 97: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	215, // 98: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	216, // 98: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 99: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 100: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 101: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
@@ -19799,7 +19916,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	55,  // 103: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 104: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 105: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	214, // 106: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	215, // 106: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 107: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	42,  // 108: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	43,  // 109: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -19817,8 +19934,8 @@ var file_wire_log_proto_depIdxs = []int32{
 	39,  // 121: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
 	55,  // 122: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
 	51,  // 123: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	214, // 124: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	214, // 125: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	215, // 124: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	215, // 125: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
 	48,  // 126: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
 	49,  // 127: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
 	1,   // 128: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
@@ -19835,203 +19952,207 @@ var file_wire_log_proto_depIdxs = []int32{
 	57,  // 139: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
 	38,  // 140: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
 	58,  // 141: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	216, // 142: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	217, // 142: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
 	38,  // 143: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
 	51,  // 144: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
 	12,  // 145: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
 	55,  // 146: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
 	38,  // 147: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
 	58,  // 148: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	62,  // 149: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	55,  // 150: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 151: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 152: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 153: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	72,  // 154: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 155: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	53,  // 156: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 157: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	41,  // 158: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	166, // 159: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 160: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 161: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	93,  // 162: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 163: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
-	18,  // 164: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 165: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 166: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	79,  // 167: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	81,  // 168: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 169: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	93,  // 170: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 171: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 172: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 173: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 174: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 175: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 176: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 177: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	93,  // 178: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 179: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	92,  // 180: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 181: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 182: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	92,  // 183: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 184: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	214, // 185: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	118, // 186: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	102, // 187: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 188: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	214, // 189: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	103, // 190: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	103, // 191: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	107, // 192: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	109, // 193: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	104, // 194: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	112, // 195: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	112, // 196: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	113, // 197: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	111, // 198: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	111, // 199: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
-	9,   // 200: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	217, // 201: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	112, // 202: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	116, // 203: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	118, // 204: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	120, // 205: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	121, // 206: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	122, // 207: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	124, // 208: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	125, // 209: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	123, // 210: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	118, // 211: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	128, // 212: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	134, // 213: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	134, // 214: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	129, // 215: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	130, // 216: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	131, // 217: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	131, // 218: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	129, // 219: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	134, // 220: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	134, // 221: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	128, // 222: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	132, // 223: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	136, // 224: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	137, // 225: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	138, // 226: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	119, // 227: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	140, // 228: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	97,  // 229: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	141, // 230: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
-	18,  // 231: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	213, // 232: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 233: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	154, // 234: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	151, // 235: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	112, // 236: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	112, // 237: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	149, // 238: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	111, // 239: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	150, // 240: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	153, // 241: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 242: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 243: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 244: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 245: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	157, // 246: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 247: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 248: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	156, // 249: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 250: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	158, // 251: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	159, // 252: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	160, // 253: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	52,  // 254: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	49,  // 255: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 256: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	41,  // 257: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 258: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 259: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 260: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 261: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 262: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	79,  // 263: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 264: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 265: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	92,  // 266: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 267: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	214, // 268: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	164, // 269: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	93,  // 270: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 271: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	214, // 272: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	169, // 273: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	167, // 274: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	113, // 275: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	108, // 276: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	106, // 277: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	105, // 278: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	170, // 279: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 280: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	174, // 281: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	172, // 282: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	173, // 283: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	173, // 284: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	175, // 285: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	172, // 286: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	181, // 287: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	155, // 288: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	177, // 289: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	154, // 290: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	116, // 291: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	119, // 292: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	112, // 293: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	112, // 294: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	113, // 295: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	111, // 296: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	123, // 297: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	166, // 298: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	176, // 299: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	201, // 300: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	180, // 301: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	182, // 302: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	183, // 303: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	214, // 304: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	47,  // 305: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	47,  // 306: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	166, // 307: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 308: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	167, // 309: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	167, // 310: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	173, // 311: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 312: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 313: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	176, // 314: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	178, // 315: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	173, // 316: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 317: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 318: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	189, // 319: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	184, // 320: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	185, // 321: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	167, // 322: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	166, // 323: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	186, // 324: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	173, // 325: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 326: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 327: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	47,  // 328: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	183, // 329: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	176, // 330: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	181, // 331: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	207, // 332: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	176, // 333: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	334, // [334:334] is the sub-list for method output_type
-	334, // [334:334] is the sub-list for method input_type
-	334, // [334:334] is the sub-list for extension type_name
-	334, // [334:334] is the sub-list for extension extendee
-	0,   // [0:334] is the sub-list for field type_name
+	63,  // 149: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	62,  // 150: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
+	31,  // 151: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
+	59,  // 152: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.KeptFailure
+	55,  // 153: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	61,  // 154: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
+	18,  // 155: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 156: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 157: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	73,  // 158: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 159: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	53,  // 160: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 161: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	41,  // 162: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	167, // 163: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 164: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 165: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	94,  // 166: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 167: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
+	18,  // 168: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 169: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 170: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	80,  // 171: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	82,  // 172: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 173: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	94,  // 174: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 175: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 176: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 177: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 178: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 179: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 180: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 181: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	94,  // 182: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 183: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	93,  // 184: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 185: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 186: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	93,  // 187: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 188: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	215, // 189: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	119, // 190: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	103, // 191: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 192: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	215, // 193: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	104, // 194: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	104, // 195: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	108, // 196: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	110, // 197: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	105, // 198: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	113, // 199: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	113, // 200: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	114, // 201: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	112, // 202: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	112, // 203: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
+	9,   // 204: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	218, // 205: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	113, // 206: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	117, // 207: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	119, // 208: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	121, // 209: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	122, // 210: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	123, // 211: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	125, // 212: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	126, // 213: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	124, // 214: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	119, // 215: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	129, // 216: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	135, // 217: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	135, // 218: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	130, // 219: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	131, // 220: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	132, // 221: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	132, // 222: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	130, // 223: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	135, // 224: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	135, // 225: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	129, // 226: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	133, // 227: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	137, // 228: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	138, // 229: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	139, // 230: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	120, // 231: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	141, // 232: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	98,  // 233: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	142, // 234: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
+	18,  // 235: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	214, // 236: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 237: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	155, // 238: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	152, // 239: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	113, // 240: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	113, // 241: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	150, // 242: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	112, // 243: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	151, // 244: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	154, // 245: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 246: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 247: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 248: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 249: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	158, // 250: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 251: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 252: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	157, // 253: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 254: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	159, // 255: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	160, // 256: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	161, // 257: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	52,  // 258: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	49,  // 259: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 260: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	41,  // 261: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 262: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 263: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 264: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 265: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 266: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	80,  // 267: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 268: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 269: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	93,  // 270: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 271: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	215, // 272: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	165, // 273: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	94,  // 274: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 275: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	215, // 276: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	170, // 277: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	168, // 278: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	114, // 279: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	109, // 280: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	107, // 281: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	106, // 282: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	171, // 283: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 284: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	175, // 285: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	173, // 286: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	174, // 287: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	174, // 288: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	176, // 289: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	173, // 290: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	182, // 291: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	156, // 292: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	178, // 293: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	155, // 294: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	117, // 295: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	120, // 296: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	113, // 297: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	113, // 298: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	114, // 299: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	112, // 300: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	124, // 301: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	167, // 302: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	177, // 303: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	202, // 304: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	181, // 305: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	183, // 306: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	184, // 307: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	215, // 308: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	47,  // 309: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	47,  // 310: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	167, // 311: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 312: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	168, // 313: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	168, // 314: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	174, // 315: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	174, // 316: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 317: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	177, // 318: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	179, // 319: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	174, // 320: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	174, // 321: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	174, // 322: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	190, // 323: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	185, // 324: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	186, // 325: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	168, // 326: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	167, // 327: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	187, // 328: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	174, // 329: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	174, // 330: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	174, // 331: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	47,  // 332: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	184, // 333: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	177, // 334: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	182, // 335: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	208, // 336: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	177, // 337: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	338, // [338:338] is the sub-list for method output_type
+	338, // [338:338] is the sub-list for method input_type
+	338, // [338:338] is the sub-list for extension type_name
+	338, // [338:338] is the sub-list for extension extendee
+	0,   // [0:338] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -20128,8 +20249,8 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[98].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[120].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[99].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[121].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -20139,12 +20260,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[122].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[123].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[155].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[156].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -20159,7 +20280,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   201,
+			NumMessages:   202,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -15,16 +15,19 @@ const (
 	OutputMethod = "baton.output"
 	// OutputBytesMax bounds such a push, and such an item: a value, and the text around it.
 	OutputBytesMax = ValueBytesMax + 2<<10
-	// AllCollectionsMax bounds the collections of a session together with those lists and the lists of streams.
-	AllCollectionsMax = CollectionsMax + AlarmsMax
+	// AllCollectionsMax bounds the collections of a session together with those lists, the journals of tasks and the
+	// lists of streams.
+	AllCollectionsMax = CollectionsMax + 2*AlarmsMax
 
 	outputPrefix = "output:"
 )
 
 // OutputList returns the name of the list with a task's output. An app's task may be named with or without its type.
-func OutputList(task, key string) string {
+func OutputList(task, key string) string { return outputPrefix + hashTask(task, key) }
+
+func hashTask(task, key string) string {
 	sum := sha256.Sum256([]byte(task[strings.IndexByte(task, ':')+1:] + "/" + key))
-	return outputPrefix + hex.EncodeToString(sum[:12])
+	return hex.EncodeToString(sum[:12])
 }
 
 // IsOutputList reports whether a collection has the output of a task.
@@ -35,7 +38,9 @@ func OutputOf(push []byte) []byte { return push[bytes.IndexByte(push, '\n')+1:] 
 
 // IsInternalList reports whether Baton keeps a collection for a task or a stream, so that it does not count among the
 // session's CollectionsMax.
-func IsInternalList(name string) bool { return IsOutputList(name) || IsStreamList(name) }
+func IsInternalList(name string) bool {
+	return IsOutputList(name) || IsJournal(name) || IsStreamList(name)
+}
 
 // ResolvedCollections returns the Write's changes of collections, with the values of the items that refer to its pushes
 // or to its shared values. An item keeps a reference that leads nowhere.

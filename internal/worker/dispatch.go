@@ -91,6 +91,9 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 			}
 		}
 	}
+	if r.step != nil {
+		return tx.CommitStep(r.step, func() ([]byte, error) { return w.app.Invoke(tx, call) })
+	}
 	return w.app.Invoke(tx, call)
 }
 

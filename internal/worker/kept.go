@@ -21,6 +21,7 @@ import (
 //	an alarm or a task's result  its own alarm, which is then not due
 //	a recurring alarm            its own alarm, which continues. Further failures are only counted
 //	a returned message           a timer of its own kind
+//	a held task                  its own timer, which continues; see wire.Timer.IsHeld
 //
 // An operator retries or discards a kept failure with a node's call of wire.ResolveMethod.
 
@@ -112,6 +113,12 @@ func (w *Worker) resolveFailure(tx *handler.Tx, payload []byte) ([]byte, error) 
 	kept := t.GetState().GetKept()
 	if kept == nil || kept.GetCause() != req.GetCause() {
 		return nil, nil
+	}
+	switch {
+	case t.IsHeld() && req.GetStep() == wire.ResolveFailure_STEP_DISCARD:
+		return []byte{1}, tx.EndHeldTask(t)
+	case t.IsHeld():
+		return []byte{1}, tx.RetryHeldTask(t)
 	}
 	err := tx.DropKeptFailure(t)
 	if err == nil && req.GetStep() != wire.ResolveFailure_STEP_DISCARD {

@@ -275,6 +275,7 @@ type request struct {
 	label        uint64           // names the state after the last run, for the caches of apps
 	signals      []room.Addressed // the signals of the last run, which are sent once its Write has taken effect
 	attemptRef   *wire.AttemptRef // the attempt of a task that has made this call, or nil
+	step         *wire.TaskReport // set if that call is a step of the task
 	report       *wire.AttemptRef // the attempt of a task that must still be current when the Write is applied, or nil
 	traceparent  string           // the caller's trace context in W3C format, or empty
 	att          *attachment      // the stream on which a client sent the request; set when the request runs

@@ -1,7 +1,7 @@
 package worker
 
 import (
-	"time"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -11,22 +11,21 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// A task is a timer whose payload is the task's input. Each step sets the timer again:
+// A task is a timer whose payload is the task's input. Each event sets the timer again:
 //
-//	step                      the timer is then due         by
+//	event                     the timer is then due         by
 //	a handler starts the task at once                       Tx.StartTask
 //	an attempt begins         when the attempt times out    alarmRun.advanceTask
 //	a checkpoint              unchanged                     Tx.ApplyTaskReport
+//	a step ends               when the next step times out  Tx.ApplyTaskReport
+//	a wait begins             when the wait times out       Tx.ApplyTaskReport
+//	a handler resolves it     at once                       Tx.Resolve
 //	the attempt fails         after the backoff             Tx.ApplyTaskReport
 //	the task ends             at once, for its result       Tx.ApplyTaskReport, alarmRun.advanceTask
 //
 // The result handler then runs like the handler of any alarm. An attempt runs on the node that owned
 // the session when the attempt began, and reports to the current owner by node calls. See
 // store/state/timers.go for the rules that the log enforces.
-
-// reportGrace is how long the owner waits beyond the timeout of a task's attempt, for a report of the attempt's end,
-// before it counts the attempt as lost.
-const reportGrace = 5 * time.Second
 
 // hasLostRunner reports whether a timer is a task whose current attempt runs on an incarnation that has ended,
 // according to the local replica. The next attempt is then due at once.
@@ -41,9 +40,9 @@ func (w *Worker) hasLostRunner(a *wire.Timer) (lost bool) {
 
 var errCannotStart = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "this node has no room or no app for the attempt")}
 
-// advanceTask returns the Write for the next step of a task that is due and has no result yet. Normally the Write
+// advanceTask returns the Write for a task that is due and has no result yet. Normally the Write
 // begins the next attempt, which starts once the Write is committed. It ends the task instead if the last allowed
-// attempt was lost, or if a failure is given, which is the log's refusal of the previous step. advanceTask fails with
+// attempt was lost, or if a failure is given, which is the log's refusal of the previous Write. advanceTask fails with
 // errCannotStart if this node cannot run the attempt now.
 func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, error) {
 	w, state := b.s.w, run.state
@@ -54,6 +53,8 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	}
 	next := &wire.TimerChange{Id: run.alarm.GetId(), KeepPayload: true}
 	write := &wire.Write{Timers: []*wire.TimerChange{next}}
+	wait := state.GetWaiting()
+	state.Waiting = ""
 	countLoss := func(*wire.Result) {
 		if lost {
 			w.counters.add(TaskLost)
@@ -77,6 +78,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 			Code:    failure.GetCode(),
 			Message: failure.GetMessage(),
 		}, nil, 0
+		state.Kept = nil
 		next.State, run.committed = state, countLoss
 		return write, nil
 	}
@@ -85,9 +87,15 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	}
 	// Begin the next attempt. The timer is due again when that attempt times out.
 	state.Attempts++
-	next.State, next.AfterUs = state, microseconds(limits.Timeout+reportGrace)
+	next.State, next.AfterUs = state, microseconds(limits.Timeout+handler.ReportGrace)
 	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: wire.UniquePosition(w.router.OwnCell(), run.alarm.GetSet())}
-	if state.GetAttempts() > 1 {
+	switch {
+	case wait != "":
+		var err error
+		if write.Collections, err = run.timeOutWait(b); err != nil {
+			return nil, err
+		}
+	case state.GetAttempts() > 1 && !run.alarm.IsHeld(): // a held task has emitted nothing since the last discard
 		write.Pushes = [][]byte{
 			topic.EncodeOutput(
 				name,
@@ -96,6 +104,8 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 		}
 		write.Collections = keepDiscard(b.act.collections, wire.OutputList(name, key))
 	}
+	journal := wire.Journal(name, key)
+	hasJournal := slices.ContainsFunc(b.act.collections, func(l *wire.Collection) bool { return l.GetName() == journal })
 	run.committed = func(res *wire.Result) {
 		countLoss(res)
 		w.cfg.Tasks.Start(handler.TaskAttempt{
@@ -118,9 +128,24 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 			Input:      run.alarm.GetPayload(),
 			Checkpoint: state.GetCheckpoint(),
 			Outputs:    state.GetCheckpointOutputs(),
+			HasJournal: hasJournal,
+			Hold:       state.GetKept(),
 		})
 	}
 	return write, nil
+}
+
+// timeOutWait returns the change of the journal of a task whose wait has timed out. It fails with a handler.NotRunError.
+func (run *alarmRun) timeOutWait(b *batch) ([]*wire.CollectionChange, error) {
+	tx := b.over.Begin(handler.Request{})
+	err := tx.TimeOutWait(run.alarm)
+	tx.End()
+	if err != nil {
+		tx.Discard()
+		return nil, handler.NotRunError{Err: err}
+	}
+	w, err := tx.Keep()
+	return w.GetCollections(), err
 }
 
 // applyTaskReport applies a running task's report of output, a checkpoint or its result to the session. It is the
@@ -131,10 +156,11 @@ func (r *request) applyTaskReport(tx *handler.Tx, payload []byte) ([]byte, error
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid task report")
 	}
 	r.report = report.GetAttempt()
-	if err := tx.ApplyTaskReport(report); err != nil || len(report.GetStreamSends()) == 0 {
+	receipt, err := tx.ApplyTaskReport(report)
+	if err != nil {
 		return nil, err
 	}
-	return proto.Marshal(tx.ApplyStreamSends(report.GetStreamSends()))
+	return proto.Marshal(receipt)
 }
 
 // keepDiscard returns the change that appends a Write's only push to the named list, which stores a task's output. That
@@ -162,6 +188,7 @@ func (r *request) unwrapTaskCall() {
 		return
 	}
 	r.method, r.payload, r.attemptRef = call.GetMethod(), call.GetPayload(), call.GetAttempt()
+	r.step = call.GetStep()
 }
 
 // checkAttempt fails with TASK_SUPERSEDED if a call comes from an attempt of a task that is no longer the current

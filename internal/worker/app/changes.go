@@ -172,12 +172,22 @@ func (c changes) applyTasks(list []byte) error {
 		Key    string          `json:"key"`
 		Input  json.RawMessage `json:"input"`
 		Cancel bool            `json:"cancel"`
+		// Resolve names its task itself. So a node of release 0.3 refuses the entry, instead of starting the task.
+		Resolve *struct {
+			Task  string          `json:"task"`
+			Wait  string          `json:"wait"`
+			Value json.RawMessage `json:"value"`
+		} `json:"resolve"`
 	}
 	if err := decodeEffects(list, alarmChangesMax, errTooManyAlarmChanges, &tasks); err != nil {
 		return err
 	}
 	for _, t := range tasks {
 		switch _, known := c.handlers.Tasks[t.Name]; {
+		case t.Resolve != nil:
+			if err := c.tx.Resolve(c.typ+":"+t.Resolve.Task, t.Key, t.Resolve.Wait, orNull(t.Resolve.Value)); err != nil {
+				return err
+			}
 		case t.Cancel:
 			c.tx.CancelTask(c.typ+":"+t.Name, t.Key)
 		case !known:

@@ -113,7 +113,9 @@ type selection struct {
 	State bool `json:"state"` // read the session's keys instead of a collection
 	Bytes bool `json:"bytes"` // return the values as bytes, because they are not JSON
 	// Output, if set, selects the list of the values that a task has emitted, instead of the collection in List or Map.
-	Output  *struct{ Name, Key string } `json:"output"`
+	Output *struct{ Name, Key string } `json:"output"`
+	// Steps, if set, selects the journal of a task in the same way.
+	Steps   *struct{ Name, Key string } `json:"steps"`
 	Limit   uint32                      `json:"limit"`
 	Reverse bool                        `json:"reverse"`
 	Prefix  string                      `json:"prefix"`
@@ -126,6 +128,9 @@ type selection struct {
 func (s *selection) id() handler.CollectionID {
 	if s.Output != nil {
 		return handler.CollectionID{Name: wire.OutputList(s.Output.Name, s.Output.Key), IsList: true}
+	}
+	if s.Steps != nil {
+		return handler.CollectionID{Name: wire.Journal(s.Steps.Name, s.Steps.Key)}
 	}
 	return s.target.id()
 }
@@ -212,6 +217,9 @@ func serveRead(from handler.Reader, m *message) ([]byte, error) {
 	}
 	if s.Output != nil {
 		s.List = "output"
+	}
+	if s.Steps != nil {
+		s.Map = "steps"
 	}
 	r, err := s.read()
 	if err != nil {

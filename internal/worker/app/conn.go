@@ -40,6 +40,7 @@ type conn struct {
 	types     manifest
 	serves    []string // the prefixes of the session ids that the app serves, such as "cart:"
 	processID string
+	language  string // of the app's code, for the examples in errors
 	process   *process
 	since     time.Time
 	seed      uint64 // random; determines which sessions rendezvous hashing gives to this app
@@ -176,6 +177,14 @@ func (x *exchange) close() {
 	}
 }
 
+// cancel is close, but waits until the message "cancel" is queued. It is for a task that waits for a response, and that
+// the app would otherwise keep in its memory.
+func (x *exchange) cancel() {
+	if x.conn.remove(x.id) != nil {
+		x.conn.notify(notice{Type: "cancel", ID: x.id})
+	}
+}
+
 // remove removes and returns a pending exchange, or returns nil.
 func (c *conn) remove(id uint64) *exchange {
 	c.mu.Lock()
@@ -292,6 +301,7 @@ func (c *conn) readHello() error {
 		)
 	}
 	c.processID = wire.Clip(hello.Process, labelBytesMax)
+	c.language = wire.Clip(hello.Language, labelBytesMax)
 	c.log = c.log.With("app", wire.Clip(hello.Name, labelBytesMax), "version", wire.Clip(hello.Version, labelBytesMax))
 	return c.handleMessages(messages[1:])
 }
@@ -333,7 +343,8 @@ func (c *conn) handleMessage(m *message) error {
 	case "usage":
 		c.turns.addUsage(m.Account, time.Duration(min(m.US, uint64(time.Hour/time.Microsecond)))*time.Microsecond)
 		return nil
-	case "started", "result", "miss", "busy", "emit", "checkpoint", "send", "read", "signals", "mark", "call":
+	case "started", "result", "miss", "busy", "emit", "checkpoint", "send", "read", "signals", "mark", "call",
+		"steps", "step", "commit", "wait":
 	default:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "unexpected message of type %q", wire.Clip(m.Type, labelBytesMax))
 	}

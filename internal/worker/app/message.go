@@ -100,6 +100,9 @@ type request struct {
 	Suspect    bool            `json:"suspect,omitempty"`
 	Attempt    uint32          `json:"attempt,omitempty"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
+	// Finished is the first page of the outcomes of a task's steps. Each message "task" has it, so that an app can tell a
+	// node that knows no steps.
+	Finished map[string]json.RawMessage `json:"finished,omitzero"`
 
 	// memberIdentity is the identity of the user for whom a join or leave hook runs.
 	memberIdentity string
@@ -178,10 +181,11 @@ type message struct {
 	Type string `json:"type"`
 	ID   uint64 `json:"id"`
 
-	Name    string          `json:"name"`
-	Version string          `json:"version"`
-	Process string          `json:"process"`
-	Types   json.RawMessage `json:"types"`
+	Name     string          `json:"name"`
+	Version  string          `json:"version"`
+	Process  string          `json:"process"`
+	Language string          `json:"language"`
+	Types    json.RawMessage `json:"types"`
 
 	Value  json.RawMessage `json:"value"`
 	Select json.RawMessage `json:"select"`
@@ -210,6 +214,8 @@ type message struct {
 	Text       *string         `json:"text"`
 	Bytes      *[]byte         `json:"bytes"`
 	Checkpoint json.RawMessage `json:"checkpoint"`
+
+	stepFields
 
 	Signals json.RawMessage `json:"signals"`
 	Advance bool            `json:"advance"`

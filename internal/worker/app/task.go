@@ -55,12 +55,19 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	if early := losses.stagger() - time.Since(app.conn.since); early > 0 {
 		return nil, task.PostponedError{After: early}
 	}
+	req.Finished = a.Steps.TakePage()
+	a.Steps.SetLanguage(app.conn.language)
 	x, err := app.conn.begin(a, req)
+	req.Finished = nil // frees the page
 	if x == nil {
 		return nil, cmp.Or(err, error(task.PostponedError{After: time.Millisecond}))
 	}
 	began := time.Now()
 	result, err := p.relayTask(a, req, x)
+	if task.IsInterruption(err) {
+		return nil, err
+	}
+	losses.TaskLosses = a.Steps.Current().Losses // each step has its own
 	// The app counts as lost if its connection has ended, or if it did not answer pings when the attempt's context
 	// ended.
 	switch isLost := err == errAppLost || a.Err() != nil && err != nil && app.conn.pulse.isSilent(); {
@@ -76,7 +83,7 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 			next = losses.addBrokenLink()
 		}
 		return nil, task.LostError{
-			Err:    wire.Errorf(wire.Code_TASK_LOST, "the app that ran attempt %d was lost", a.Number),
+			Err:    wire.Errorf(wire.Code_TASK_LOST, "the app that ran attempt %d was lost", a.Steps.Current().Number),
 			Losses: next.TaskLosses,
 			After:  next.stagger(),
 		}
@@ -90,47 +97,65 @@ const busyRetry = time.Second
 
 var errBusy = errors.New("the app runs other tasks that were lost")
 
-// relayTask serves the messages of an app that runs an attempt of a task. It passes outputs, checkpoints, reads and
-// calls on to the attempt, and returns the task's result. It closes the exchange.
+// relayTask serves the messages of an app that runs an attempt of a task, and returns the task's result. It closes the
+// exchange.
 func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, error) {
 	defer x.close()
 	for {
 		m, err := p.receive(a, x, limits{})
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
+		}
+		if x.conn.leaving.Load() {
+			a.Steps.Leave()
+		}
+		var response []byte
+		switch err = m.checkReplay(a.Steps); {
+		case err != nil:
 		case m.Type == "busy" && req.Suspect:
 			return nil, errBusy
-		case m.Type == "read":
-			page, err := serveRead(a, m)
-			if err == nil {
-				err = checkAttemptVersion(a, req.StateVersion)
-			}
-			if err != nil {
-				return nil, err
-			}
-			x.conn.send(a, page)
-			continue
-		case m.Type == "call":
-			reply, err := a.Call(a, m.Name, m.Value)
-			x.conn.send(a, encodeReply(x.id, reply, err))
-			continue
-		case m.Type == "emit":
-			err = a.Emit(orNull(m.Value))
-		case m.Type == "checkpoint":
-			err = a.SaveCheckpoint(orNull(m.Value))
-		case m.Type == "send":
-			format, payload := streamPayload{m.Value, m.Text, m.Bytes}.decode()
-			err = a.SendToStream(m.Stream, wire.NewStreamPiece(format, payload, false), orNull(m.Checkpoint))
-		case m.Type != "result":
-			return nil, x.conn.reportInvalid(req, wire.Errorf(wire.Code_BAD_REQUEST, "expected a result, not %q", m.Type))
-		case m.Error != nil:
+		case m.Type == "result" && m.Error != nil:
 			return nil, m.Error.asTaskError()
-		default:
+		case m.Type == "result":
 			return orNull(m.Reply), nil
+		default:
+			response, err = serveTaskMessage(a, req, x, m)
 		}
-		x.conn.notify(notice{Type: "ack", ID: x.id, Error: failureOf(err)})
+		// If the steps have ended the attempt, the task gets no response, so that its code cannot catch the reason.
+		if err = cmp.Or(a.Steps.Err(), err); err != nil {
+			x.cancel()
+			return nil, err
+		}
+		x.conn.send(x.conn.ctx, response)
 	}
+}
+
+// serveTaskMessage passes an output, a checkpoint, a read, a call or a step on to the attempt, and returns the encoded
+// response. After an error the attempt is over.
+func serveTaskMessage(a *task.Attempt, req *request, x *exchange, m *message) (_ []byte, err error) {
+	switch m.Type {
+	case "steps", "step", "commit", "wait":
+		return serveSteps(a.Steps, m)
+	case "read":
+		page, err := serveRead(a, m)
+		if err != nil {
+			return nil, err
+		}
+		return page, checkAttemptVersion(a, req.StateVersion)
+	case "call":
+		reply, err := a.Call(a, m.Name, m.Value)
+		return encodeReply(x.id, reply, err), nil
+	case "emit":
+		err = a.Emit(orNull(m.Value))
+	case "checkpoint":
+		err = a.SaveCheckpoint(orNull(m.Value))
+	case "send":
+		format, payload := streamPayload{m.Value, m.Text, m.Bytes}.decode()
+		err = a.SendToStream(m.Stream, wire.NewStreamPiece(format, payload, false), orNull(m.Checkpoint))
+	default:
+		return nil, x.conn.reportInvalid(req, wire.Errorf(wire.Code_BAD_REQUEST, "expected a result, not %q", m.Type))
+	}
+	return encodeNotice(notice{Type: "ack", ID: x.id, Error: failureOf(err)}), nil
 }
 
 // asTaskError is asError for the error of a task. To an app, a refusal by Baton is an error with a code like any other,

@@ -23,13 +23,17 @@ func (tx *Tx) addOutputs(task *wire.TimerID, pushes [][]byte) error {
 	return nil
 }
 
-// dropEndedOutputs deletes the stored outputs of each task that this transaction removes, because the task was
-// cancelled or its result was handled. It runs after the handler has returned, so that the handler can still read the
+// dropEndedOutputs deletes the stored outputs and the journal of each task that this transaction removes, because the
+// task was cancelled or its result was handled. It runs after the handler has returned, so that the handler can still read the
 // outputs. It also deletes the list of a stream whose kept failure an operator has resolved.
 func (tx *Tx) dropEndedOutputs() {
 	drop := func(id *wire.TimerID) {
-		if id.IsTask() {
-			tx.over.drafts.remove(tx.over.base, wire.OutputList(id.GetName(), id.GetKey()))
+		if !id.IsTask() {
+			return
+		}
+		tx.over.drafts.remove(tx.over.base, wire.OutputList(id.GetName(), id.GetKey()))
+		if tx.findTimer(id) == nil { // otherwise the task was started again, and the journal is the new task's
+			tx.over.drafts.remove(tx.over.base, wire.Journal(id.GetName(), id.GetKey()))
 		}
 	}
 	drop(tx.over.removed)

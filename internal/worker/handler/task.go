@@ -14,6 +14,10 @@ import (
 // TaskKeyBytesMax bounds the key of a task.
 const TaskKeyBytesMax = 256
 
+// ReportGrace is how long the owner waits beyond the timeout of a task's attempt, for a report of the attempt's end,
+// before it counts the attempt as lost.
+const ReportGrace = 5 * time.Second
+
 // TaskRunner runs tasks: slow work of the application that runs outside the session's actor, so that the session's
 // calls can go on.
 type TaskRunner interface {
@@ -43,13 +47,15 @@ type TaskAttempt struct {
 	Identity           string           // the identity of the client that opened the session
 	Epoch              uint64           // the session's epoch when the attempt began
 	Cause              uint64           // the same in all attempts; determines the task's idempotency key
-	Number             uint32           // 1 for the task's first attempt
+	Number             uint32           // 1 for the first attempt of the task, and of each step
 	Losses             *wire.TaskLosses // the earlier attempts whose app was lost; may be nil
 	Ref                *wire.AttemptRef
 	Runner             *wire.Owner
 	Index              uint64 // the index of the log entry that began the attempt
 	Input, Checkpoint  []byte // must not be modified
 	Outputs            uint64 // how many outputs the task had emitted when it saved Checkpoint
+	HasJournal         bool
+	Hold               *wire.KeptFailure // why the task is held, or nil
 }
 
 // Fence returns the fencing token and the idempotency key that the attempt passes to other systems. All attempts of a
@@ -77,7 +83,7 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 		return wire.Errorf(wire.Code_BAD_KEY, "the key of a task has at most %d bytes of UTF-8", TaskKeyBytesMax)
 	case len(input) > wire.ValueBytesMax:
 		return ErrValueTooLarge
-	case tx.Timer(wire.TaskTimer(name, key)).KeepsFailure():
+	case tx.Timer(wire.TaskTimer(name, key)).KeepsResult():
 		return wire.Errorf(
 			wire.Code_TASK_RUNNING,
 			"the result handler of the task %q with the key %q has failed, and the result is kept: run baton session retry, or cancel the task",
@@ -91,6 +97,9 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 			name,
 			key,
 		)
+	}
+	if err := tx.Clear(wire.Journal(name, key)); err != nil { // this handler may have ended a former task of that name
+		return err
 	}
 	state := &wire.TimerState{Cause: tx.req.causeOfTask(input), Traceparent: tx.req.Caller.Traceparent()}
 	return tx.ChangeTimer(&wire.TimerChange{Id: wire.TaskTimer(name, key), Payload: bytes.Clone(input), State: state})
@@ -132,18 +141,23 @@ func (v *View) Tasks() (ids []TaskID) {
 	return ids
 }
 
-// ApplyTaskReport records in the transaction what an attempt of a task has reported: outputs, a checkpoint, the time of
-// a retry, or the result. It does not check that the attempt is still the task's current attempt, because the store
-// refuses the Write otherwise.
-func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) error {
+// ApplyTaskReport records in the transaction what an attempt of a task has reported: outputs, a checkpoint, steps,
+// messages for streams, the time of a retry, or the result. It does not check that the attempt is still the task's
+// current attempt, because the store refuses the Write otherwise.
+func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) (*wire.TaskReceipt, error) {
 	if err := tx.addOutputs(report.GetAttempt().GetTask(), report.GetPushes()); err != nil {
-		return err
+		return nil, err
 	}
-	a := tx.Timer(report.GetAttempt().GetTask())
-	if a == nil {
-		return nil
+	receipt := tx.applyStreamSends(report.GetStreamSends())
+	t := tx.Timer(report.GetAttempt().GetTask())
+	if t == nil {
+		return receipt, nil
 	}
-	state, next := CloneState(a), &wire.TimerChange{Id: a.GetId(), KeepPayload: true}
+	state := CloneState(t)
+	next := &wire.TimerChange{Id: t.GetId(), KeepPayload: true, State: state}
+	if !report.GetPostponed() {
+		state.Kept = nil // a held task has gone on
+	}
 	switch {
 	case report.GetRetryUs() != 0:
 		next.AfterUs, state.Losses = report.GetRetryUs(), cmp.Or(report.GetLosses(), state.GetLosses())
@@ -154,18 +168,23 @@ func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) error {
 		state.Result, state.Checkpoint, state.CheckpointOutputs = report.GetResult(), nil, 0
 	case report.GetHasCheckpoint():
 		state.Checkpoint, state.CheckpointOutputs = report.GetCheckpoint(), report.GetCheckpointOutputs()
-		next.DueUs, next.Attempt = a.GetDueUs(), a.GetAttempt()
+		next.DueUs, next.Attempt = t.GetDueUs(), t.GetAttempt()
+	case report.GetSteps() != nil, t.IsHeld():
+		next.DueUs, next.Attempt = t.GetDueUs(), t.GetAttempt()
 	default:
-		return nil
+		return receipt, nil
 	}
-	next.State = state
-	return tx.ChangeTimer(next)
+	var err error
+	if receipt.HadOutcome, err = tx.applySteps(report, t, next); err != nil {
+		return nil, err
+	}
+	return receipt, tx.ChangeTimer(next)
 }
 
-// ApplyStreamSends sends the messages of a task's report to their streams. The receipt names the streams that have
+// applyStreamSends sends the messages of a task's report to their streams. The receipt names the streams that have
 // closed, and those for whose clients the task must wait. A stream that cannot take a message closes with that error,
 // so that its client does not miss the message without notice.
-func (tx *Tx) ApplyStreamSends(sends []*wire.StreamSend) *wire.TaskReceipt {
+func (tx *Tx) applyStreamSends(sends []*wire.StreamSend) *wire.TaskReceipt {
 	var ids []string
 	for _, send := range sends {
 		id, message := send.GetStream(), wire.StreamPiece(send.GetMessage())

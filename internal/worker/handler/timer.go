@@ -104,6 +104,11 @@ func (tx *Tx) Timer(id *wire.TimerID) *wire.Timer {
 	if tx.ended {
 		return nil
 	}
+	return tx.findTimer(id)
+}
+
+// findTimer is Timer without the lock.
+func (tx *Tx) findTimer(id *wire.TimerID) *wire.Timer {
 	for _, changes := range [...][]*wire.TimerChange{tx.timers, tx.over.timers} {
 		for _, c := range slices.Backward(changes) {
 			if c.GetId().Equal(id) {

@@ -34,7 +34,7 @@ func (t *Table) checkTasks(timers []*wire.Timer) {
 		s.close = nil
 	}
 	for _, task := range timers {
-		if !task.GetId().IsTask() || !task.KeepsFailure() {
+		if !task.KeepsResult() {
 			continue
 		}
 		for _, s := range t.streams {

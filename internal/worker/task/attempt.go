@@ -31,11 +31,17 @@ const (
 )
 
 // Attempt is the context of a task's function. It ends when the attempt times out, when it is
-// superseded, and when the node stops.
+// superseded, when its steps end it, and when the node stops.
 type Attempt struct {
 	context.Context
 	handler.TaskAttempt
+	Steps    *Steps
 	reporter *reporter
+}
+
+// LogPanic logs a panic of the task's code.
+func (a *Attempt) LogPanic(p any, stack []byte) {
+	a.reporter.cfg.Log.Error("a task panicked", "session", a.Session, "task", a.Name, "panic", p, "stack", string(stack))
 }
 
 // Emit queues an output of the task, which is then pushed to the session's clients. The value must be valid JSON. Emit
@@ -43,6 +49,9 @@ type Attempt struct {
 func (a *Attempt) Emit(value []byte) error {
 	if len(value) > wire.ValueBytesMax {
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "an output of a task has at most %d bytes, not %d", wire.ValueBytesMax, len(value))
+	}
+	if err := a.Steps.noteUse(useEmit); err != nil {
+		return err
 	}
 	for a.Err() == nil {
 		if a.reporter.queueOutput(value) {
@@ -64,26 +73,22 @@ func (a *Attempt) SaveCheckpoint(value []byte) error {
 	case a.Err() != nil:
 		return context.Cause(a)
 	}
-	return a.reporter.sendAfterOutputs(&wire.TaskReport{HasCheckpoint: true, Checkpoint: value})
+	if err := a.Steps.noteUse(useCheckpoint); err != nil {
+		return err
+	}
+	_, err := a.reporter.sendAfterOutputs(&wire.TaskReport{HasCheckpoint: true, Checkpoint: value})
+	return err
 }
 
 // Call commits the attempt's queued outputs, and then calls a method of the task's session. The call takes effect once.
 // Call fails like backend.Caller.Call, and with TASK_SUPERSEDED if the task was cancelled or a later attempt has begun.
 // It ends with ctx, and with the attempt.
 func (a *Attempt) Call(ctx context.Context, method string, payload []byte) ([]byte, error) {
-	if len(payload) > wire.ValueBytesMax {
-		return nil, wire.Errorf(
-			wire.Code_VALUE_TOO_LARGE,
-			"the input of a call has at most %d bytes, not %d",
-			wire.ValueBytesMax,
-			len(payload),
-		)
-	}
-	call, err := proto.Marshal(&wire.TaskCall{Attempt: a.Ref, Method: method, Payload: payload})
+	call, err := encodeCall(&wire.TaskCall{Attempt: a.Ref, Method: method, Payload: payload})
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the name of a method must be UTF-8")
+		return nil, err
 	}
-	if err := cmp.Or(context.Cause(a), ctxerr.Check(ctx)); err != nil {
+	if err := cmp.Or(context.Cause(a), ctxerr.Check(ctx), a.Steps.noteUse(useCall)); err != nil {
 		return nil, err
 	}
 	if err := a.awaitOutputs(ctx); err != nil {
@@ -97,6 +102,18 @@ func (a *Attempt) Call(ctx context.Context, method string, payload []byte) ([]by
 		return nil, wire.AsError(err).WithCause(ctx.Err())
 	}
 	return reply, err
+}
+
+// encodeCall returns the payload of wire.TaskCallMethod. It fails with VALUE_TOO_LARGE or BAD_REQUEST.
+func encodeCall(call *wire.TaskCall) ([]byte, error) {
+	if size := len(call.GetPayload()); size > wire.ValueBytesMax {
+		return nil, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "the input of a call has at most %d bytes, not %d", wire.ValueBytesMax, size)
+	}
+	payload, err := proto.Marshal(call)
+	if err != nil {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the name of a method must be UTF-8")
+	}
+	return payload, nil
 }
 
 // awaitOutputs commits the attempt's queued outputs. If ctx ends first, it returns, and the commit goes on.
@@ -114,6 +131,17 @@ func (a *Attempt) awaitOutputs(ctx context.Context) error {
 // Read implements handler.Reader. Each read is a query of the session's current owner. It fails with TASK_SUPERSEDED
 // once the attempt has been replaced.
 func (a *Attempt) Read(r *wire.Read) (*wire.Page, error) {
+	if err := a.Steps.noteUse(useRead); err != nil {
+		return nil, err
+	}
+	return directReader{a}.Read(r)
+}
+
+// directReader reads the session of an attempt for Baton itself, to which the rules of steps do not apply.
+type directReader struct{ attempt *Attempt }
+
+func (d directReader) Read(r *wire.Read) (*wire.Page, error) {
+	a := d.attempt
 	r = proto.CloneOf(r)
 	r.Attempt = a.Ref
 	payload, err := proto.Marshal(r)
@@ -149,6 +177,7 @@ type reporter struct {
 	queue   [][]byte // outputs that are not sent yet
 	bytes   int      // the total size of the outputs in queue
 	next    uint64   // index of the next output
+	number  uint32   // of the attempt, as outputs name it
 	streams streamQueue
 }
 
@@ -161,7 +190,21 @@ func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Confi
 		wake:    make(chan struct{}, 1),
 		sending: make(chan struct{}, 1),
 		next:    info.Outputs,
+		number:  info.Number,
 	}
+}
+
+func (r *reporter) setAttemptNumber(number uint32) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.number = number
+}
+
+// countOutputs returns the number of outputs that the task has emitted.
+func (r *reporter) countOutputs() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.next
 }
 
 // queueOutput numbers an output of the task, and queues it for sending. If the queue is full, it queues nothing and
@@ -172,7 +215,7 @@ func (r *reporter) queueOutput(value []byte) bool {
 	if len(r.queue) >= outputsMax || len(r.queue) > 0 && r.bytes+len(value) > outputsBytesMax {
 		return false
 	}
-	push := topic.EncodeOutput(r.info.Name, topic.Output{Key: r.info.Key, Attempt: int(r.info.Number), Index: r.next, Value: value})
+	push := topic.EncodeOutput(r.info.Name, topic.Output{Key: r.info.Key, Attempt: int(r.number), Index: r.next, Value: value})
 	r.queue, r.bytes, r.next = append(r.queue, push), r.bytes+len(push), r.next+1
 	r.wakeSender()
 	return true
@@ -200,11 +243,14 @@ func (r *reporter) sendOutputs() {
 	}
 }
 
-func (r *reporter) flushOutputs() error { return r.sendAfterOutputs(nil) }
+func (r *reporter) flushOutputs() error {
+	_, err := r.sendAfterOutputs(nil)
+	return err
+}
 
 // sendAfterOutputs sends the queued outputs and messages for streams, and then report, if it is not nil. After the
 // session has refused messages, it sends only a report of a failure.
-func (r *reporter) sendAfterOutputs(report *wire.TaskReport) error {
+func (r *reporter) sendAfterOutputs(report *wire.TaskReport) (receipt []byte, _ error) {
 	r.sending <- struct{}{}
 	defer func() { <-r.sending }()
 	r.mu.Lock()
@@ -215,15 +261,14 @@ func (r *reporter) sendAfterOutputs(report *wire.TaskReport) error {
 	if len(pushes) > 0 {
 		if _, err := r.send(&wire.TaskReport{Pushes: pushes}); err != nil {
 			r.cancel(err) // later outputs must not follow a gap
-			return err
+			return nil, err
 		}
 	}
 	if err := r.sendStreamReport(messages); report == nil || err != nil && report.GetResult().GetCode() == wire.Code_OK {
-		return err
+		return nil, err
 	}
 	report.CheckpointOutputs = outputs
-	_, err := r.send(report)
-	return err
+	return r.send(report)
 }
 
 // sendResult sends the attempt's last report, after the queued outputs. It adds the outcome to the report: failure if
@@ -241,32 +286,42 @@ func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure er
 	if failure != nil {
 		report.Result = handler.ErrorReply(failure)
 	}
-	err := r.sendAfterOutputs(report)
-	if wire.CodeOf(err) == wire.Code_STATE_TOO_LARGE {
-		tooLarge := &wire.Reply{
-			Code:    wire.Code_STATE_TOO_LARGE,
-			Message: "the task's result or checkpoint does not fit the session's state",
-		}
-		return r.sendAfterOutputs(&wire.TaskReport{Result: tooLarge})
+	_, err := r.sendAfterOutputs(report)
+	switch wire.CodeOf(err) {
+	case wire.Code_STATE_TOO_LARGE:
+		err = wire.Errorf(wire.Code_STATE_TOO_LARGE, "the task's result or checkpoint does not fit the session's state")
+	case wire.Code_TOO_MANY_ITEMS: // the journal is full
+	default:
+		return err
 	}
+	_, err = r.sendAfterOutputs(&wire.TaskReport{Result: handler.ErrorReply(err)})
 	return err
 }
 
 // send commits one report at the session's owner. It retries while the report is refused because of a quota, a storage
-// limit or overload. It returns STATE_TOO_LARGE to the caller. Any other error also cancels the attempt, because the
-// report may or may not have taken effect.
+// limit or overload. It returns STATE_TOO_LARGE and TOO_MANY_ITEMS to the caller. Any other error also cancels the
+// attempt, because the report may or may not have taken effect.
 func (r *reporter) send(report *wire.TaskReport) (receipt []byte, _ error) {
 	report.Attempt = r.info.Ref
 	payload, err := proto.Marshal(report)
 	for err == nil && r.ctx.Err() == nil {
 		receipt, err = r.cfg.Call(r.ctx, r.info.Session, wire.TaskReportMethod, payload)
-		switch wire.CodeOf(err) {
-		case wire.Code_OK, wire.Code_STATE_TOO_LARGE:
+		switch code := wire.CodeOf(err); {
+		case code == wire.Code_OK, code == wire.Code_STATE_TOO_LARGE, code == wire.Code_TOO_MANY_ITEMS:
 			return receipt, err
-		case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_COLLECTIONS_FULL, wire.Code_OVERLOADED:
+		case isLackOfSpace(err):
 			err = env.Sleep(r.ctx, r.cfg.Clock, noSpaceRetry)
 		}
 	}
 	r.cancel(err)
 	return nil, context.Cause(r.ctx)
+}
+
+// isLackOfSpace reports whether a call was refused, without an effect, because of a quota, a storage limit or overload.
+func isLackOfSpace(err error) bool {
+	switch wire.CodeOf(err) {
+	case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_COLLECTIONS_FULL, wire.Code_OVERLOADED:
+		return true
+	}
+	return false
 }

@@ -26,9 +26,11 @@ var PermanentRefusals = []wire.Code{
 	wire.Code_REPLY_TOO_LARGE,
 	wire.Code_REQUEST_TOO_LARGE,
 	wire.Code_STATE_TOO_LARGE,
+	wire.Code_STEP_MISUSE,
 	wire.Code_STREAM_ENDED,
 	wire.Code_TOO_MANY_ITEMS,
 	wire.Code_VALUE_TOO_LARGE,
+	wire.Code_WAIT_ENDED,
 }
 
 // isPermanent reports whether an attempt's error is or wraps a handler.PermanentError or a permanent refusal.

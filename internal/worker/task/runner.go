@@ -4,9 +4,7 @@
 package task
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
@@ -86,12 +84,19 @@ type Config struct {
 	Log      *slog.Logger
 }
 
+func (c *Config) featureLevel() (level uint32) {
+	c.View(func(st *store.Reader) { level = st.FeatureLevel() })
+	return level
+}
+
 // Stats counts a node's attempts by their outcome.
 type Stats struct {
 	Running                         int
 	OK, Retried, Failed, Superseded uint64
 	// Postponed counts the starts that had to wait because RunningMax attempts were running.
 	Postponed uint64
+	// Waited counts the attempts that have ended in a wait, and Held those whose code did not fit the task's steps.
+	Waited, Held uint64
 }
 
 // Runner implements handler.TaskRunner.
@@ -100,7 +105,8 @@ type Runner struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	ok, retried, failed, superseded, postponed atomic.Uint64
+	ok, retried, failed, superseded, postponed, waited, held atomic.Uint64
+	isDraining                                               atomic.Bool
 
 	mu      sync.Mutex
 	running int
@@ -174,8 +180,20 @@ func (r *Runner) Idle() <-chan struct{} {
 func (r *Runner) Stats() Stats {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return Stats{r.running, r.ok.Load(), r.retried.Load(), r.failed.Load(), r.superseded.Load(), r.postponed.Load()}
+	return Stats{
+		Running:    r.running,
+		OK:         r.ok.Load(),
+		Retried:    r.retried.Load(),
+		Failed:     r.failed.Load(),
+		Superseded: r.superseded.Load(),
+		Postponed:  r.postponed.Load(),
+		Waited:     r.waited.Load(),
+		Held:       r.held.Load(),
+	}
 }
+
+// Drain makes each attempt that has steps end after its present step. Its task continues at the session's owner.
+func (r *Runner) Drain() { r.isDraining.Store(true) }
 
 // Close cancels all attempts, and does not wait for them. They report nothing more: their tasks
 // continue on another node when this node's incarnation has ended.
@@ -207,75 +225,60 @@ func cancelledBy(code wire.Code, message string) error {
 func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(context.Canceled)
-	timed, stop := context.WithTimeoutCause(ctx, def.Timeout, errTimedOut)
-	defer stop()
-	traced, endSpan := startSpan(timed, r.cfg.Tracer, &info)
+	limit := withTimeLimit(ctx, def.Timeout)
+	defer limit.stop()
+	traced, endSpan := startSpan(limit, r.cfg.Tracer, &info)
 	a := &Attempt{Context: traced, TaskAttempt: info, reporter: newReporter(ctx, cancel, &r.cfg, info)}
+	a.Steps = newSteps(info, a.reporter, limit, r.isDraining.Load)
 	watch, stopWatch := context.WithCancel(ctx)
 	go r.watchAttempt(watch, cancel, info)
 	go a.reporter.sendOutputs()
 
 	endRun := r.beginRun(a)
 	result, err := r.callFunction(a, def)
-	// An attempt that was cut off has failed, whatever its function returns (T3). Much code returns nil when its context
-	// ends, and half of the work would then pass for the task's result. An app's attempt that was lost or postponed keeps
-	// that error, which decides whether the attempt counts.
-	if cause := findCutOff(timed); cause != nil && !errors.As(err, new(LostError)) && !isPostponed(err) {
-		err = cause
+	report, err := a.Steps.planEnd(err)
+	if report.GetSteps().GetWait() != "" {
+		result = nil
+		err = nil
 	}
 	endSpan(err)
 	endRun(err)
-	stop()
+	limit.stop()
 	// Committing the result ends the attempt in the log. The watcher must stop first, or it would take that for a
 	// cancellation, and cancel the call that reports the result.
 	stopWatch()
-	report := planRetry(&info, def.TaskPolicy, err)
-	reportErr := a.reporter.sendResult(report, result, err)
-	log := r.cfg.Log.With("session", info.Session, "task", info.Name, "key", info.Key, "attempt", info.Number)
-	switch {
+	r.countEnd(a.Steps.Current(), report, err, a.reporter.sendResult(report, result, err))
+}
+
+// countEnd counts and logs how an attempt has ended. err is the attempt's error, and reportErr that of its last report.
+func (r *Runner) countEnd(a handler.TaskAttempt, report *wire.TaskReport, err, reportErr error) {
+	log := func(level slog.Level, text string, args ...any) {
+		r.cfg.Log.With("session", a.Session, "task", a.Name, "key", a.Key, "attempt", a.Number).Log(r.ctx, level, text, args...)
+	}
+	switch hold := report.GetSteps().GetHold(); {
 	case reportErr != nil:
 		r.superseded.Add(1)
-		log.Info("an attempt of a task has ended without a result", "why", reportErr)
+		log(slog.LevelInfo, "an attempt of a task has ended without a result", "why", reportErr)
+	case hold != nil:
+		r.held.Add(1)
+		if hold.GetLater() == 0 {
+			log(slog.LevelError, "a task is held: deploy code that fits its steps, or see baton session show", "why", err)
+		}
+	case report.GetSteps().GetWait() != "":
+		r.waited.Add(1)
 	case report.GetPostponed():
+	case report.GetSteps().GetAdvances():
+		r.retried.Add(1)
+		log(slog.LevelWarn, "a step failed and will not be retried", "err", err)
 	case report.GetRetryUs() != 0:
 		r.retried.Add(1)
-		log.Warn("a task failed and will be retried", "err", err, "after", time.Duration(report.GetRetryUs())*time.Microsecond)
+		log(slog.LevelWarn, "a task failed and will be retried", "err", err, "after", time.Duration(report.GetRetryUs())*time.Microsecond)
 	case err != nil:
 		r.failed.Add(1)
-		log.Warn("a task failed and will not be retried", "err", err)
+		log(slog.LevelWarn, "a task failed and will not be retried", "err", err)
 	default:
 		r.ok.Add(1)
 	}
-}
-
-// findCutOff returns why an attempt was cut off, or nil if it may still run. It also compares the deadline with the
-// clock, because a socket with that deadline may time out before the context does.
-func findCutOff(attempt context.Context) error {
-	if cause := context.Cause(attempt); cause != nil {
-		return cause
-	}
-	if deadline, _ := attempt.Deadline(); time.Until(deadline) <= 0 {
-		return errTimedOut
-	}
-	return nil
-}
-
-func isPostponed(err error) bool { return errors.As(err, new(PostponedError)) }
-
-// planRetry returns the last report of an attempt that has ended with err, which is nil after a success. If the task is
-// to be tried again, the report has the delay until then. The caller adds the attempt's result.
-func planRetry(a *handler.TaskAttempt, policy handler.TaskPolicy, err error) *wire.TaskReport {
-	report, losses, after := &wire.TaskReport{}, a.Losses, time.Duration(0)
-	if postponed, ok := errors.AsType[PostponedError](err); ok {
-		return &wire.TaskReport{Postponed: true, RetryUs: uint64(max(postponed.After.Microseconds(), 1))}
-	}
-	if lost, ok := errors.AsType[LostError](err); ok {
-		report.Losses, losses, after = lost.Losses, lost.Losses, lost.After
-	}
-	if used := a.Number - losses.GetExcused(); err != nil && used < policy.Attempts && !isPermanent(err) {
-		report.RetryUs = uint64(max(cmp.Or(after, handler.Backoff(policy.Backoff, used, a.Session)).Microseconds(), 1))
-	}
-	return report
 }
 
 // beginRun records, for the metrics, that an attempt's function starts. Call the returned function with the error of
@@ -289,7 +292,7 @@ func (r *Runner) beginRun(a *Attempt) (end func(error)) {
 		r.mu.Lock()
 		delete(r.began, a)
 		r.mu.Unlock()
-		if isPostponed(err) {
+		if IsInterruption(err) {
 			return
 		}
 		run := meter.Run{Session: a.Session, Kind: meter.Task, Method: a.Name, Known: true, Took: r.cfg.Clock.Now() - began}
@@ -300,14 +303,17 @@ func (r *Runner) beginRun(a *Attempt) (end func(error)) {
 	}
 }
 
-// callFunction calls the task's function, and turns a panic into an error.
+// callFunction reads the task's journal and calls its function. It turns a panic into an error.
 func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			r.cfg.Log.Error("a task panicked", "session", a.Session, "task", a.Name, "panic", p, "stack", string(debug.Stack()))
+			a.LogPanic(p, debug.Stack())
 			err = wire.Errorf(wire.Code_HANDLER_PANIC, "the task %q panicked: %s", a.Name, fmt.Sprint(p))
 		}
 	}()
+	if err := a.Steps.load(a, directReader{a}); err != nil {
+		return nil, err
+	}
 	return def.Run(a)
 }
 

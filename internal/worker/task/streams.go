@@ -38,6 +38,9 @@ func (a *Attempt) SendToStream(id string, message wire.StreamPiece, checkpoint [
 	if err := message.CheckInput(); err != nil {
 		return err
 	}
+	if err := a.Steps.noteUse(useSend); err != nil {
+		return err
+	}
 	for a.Err() == nil {
 		var err error
 		switch obstacle := a.reporter.queueSend(&wire.StreamSend{Stream: id, Message: message}, checkpoint); obstacle {

@@ -1,0 +1,69 @@
+package task
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// timeLimit is the context of an attempt. It is like that of context.WithTimeoutCause, but each step renews the
+// deadline. A context that is derived from it ends with context.Canceled, and has the timeout as its cause.
+type timeLimit struct {
+	context.Context
+	cancel context.CancelCauseFunc
+	limit  time.Duration
+
+	mu       sync.Mutex
+	deadline time.Time
+	timer    *time.Timer
+}
+
+// withTimeLimit returns a context that ends with errTimedOut after the limit. The caller must call stop.
+func withTimeLimit(parent context.Context, limit time.Duration) *timeLimit {
+	l := &timeLimit{limit: limit, deadline: time.Now().Add(limit)}
+	l.Context, l.cancel = context.WithCancelCause(parent)
+	l.timer = time.AfterFunc(limit, func() { l.cancel(errTimedOut) })
+	return l
+}
+
+func (l *timeLimit) Deadline() (time.Time, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.deadline, true
+}
+
+func (l *timeLimit) Err() error {
+	err := l.Context.Err()
+	if err != nil && context.Cause(l.Context) == error(errTimedOut) {
+		return context.DeadlineExceeded
+	}
+	return err
+}
+
+// pause stops the time while Baton itself works, until renew.
+func (l *timeLimit) pause() { l.timer.Stop() }
+
+// renew moves the deadline to the whole limit from now.
+func (l *timeLimit) renew() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.deadline = time.Now().Add(l.limit)
+	l.timer.Reset(l.limit)
+}
+
+func (l *timeLimit) stop() {
+	l.timer.Stop()
+	l.cancel(context.Canceled)
+}
+
+// cutOff returns why the attempt was cut off, or nil if it may still run. It also compares the deadline with the clock,
+// because a socket with that deadline may time out before the context does.
+func (l *timeLimit) cutOff() error {
+	if cause := context.Cause(l.Context); cause != nil {
+		return cause
+	}
+	if deadline, _ := l.Deadline(); time.Until(deadline) <= 0 {
+		return errTimedOut
+	}
+	return nil
+}
