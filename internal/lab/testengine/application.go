@@ -20,7 +20,8 @@ import (
 type gate struct {
 	// alarms is the number of alarms that may still run.
 	alarms atomic.Int64
-	tasks  atomic.Bool
+	// tasks releases all tasks, and workflows those whose wait has timed out.
+	tasks, workflows atomic.Bool
 }
 
 var errHeld = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the test has not asked for alarms")}
@@ -43,11 +44,11 @@ func isNotRun(err error) bool { return errors.As(err, new(handler.NotRunError)) 
 // gatedTasks implements task.Apps.
 type gatedTasks struct {
 	*app.Pool
-	gate *gate
+	mayRun func(session, name string) bool
 }
 
 func (t gatedTasks) TaskPolicy(session, name string) *handler.TaskPolicy {
-	if !t.gate.tasks.Load() {
+	if !t.mayRun(session, name) {
 		return nil
 	}
 	return t.Pool.TaskPolicy(session, name)

@@ -115,7 +115,7 @@ func (c *cluster) newApplication(n *memcluster.Node) memcluster.Application {
 	router := app.Router{Application: muxparts.Of(server.KV()).App, Pool: c.pool}
 	return memcluster.Application{
 		Parts: muxparts.Parts{App: application{router, c.gate, c.postponed, c.journal}, Signals: signalHandlers{c.pool}},
-		Apps:  gatedTasks{c.pool, c.gate},
+		Apps:  gatedTasks{c.pool, func(session, name string) bool { return c.mayRunTask(c.journal.row(session), name) }},
 	}
 }
 

@@ -54,10 +54,12 @@ func (c *cluster) start(cmd *command) {
 	case "advance":
 		r.until = r.until.Add(time.Duration(cmd.US) * time.Microsecond)
 		r.runsAlarms = cmd.AlarmsMax == nil
+		r.runsWorkflows = true
 		if cmd.AlarmsMax != nil {
 			c.gate.alarms.Store(int64(*cmd.AlarmsMax))
 		}
 	case "run_tasks":
+		c.retryHeldTasks()
 		r.until = r.until.Add(tasksTimeout)
 		r.runsAlarms, r.runsTasks = true, true
 	case "expire":

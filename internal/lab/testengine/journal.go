@@ -23,8 +23,9 @@ import (
 // journal collects the events for the next report. It follows the log, and so has the latest row of each session. It
 // is safe for concurrent use.
 type journal struct {
-	beganUS uint64        // the log time at which the cluster started
-	news    chan struct{} // has an element after each commit and each event
+	beganUS   uint64        // the log time at which the cluster started
+	news      chan struct{} // has an element after each commit and each event
+	workflows *workflows
 
 	mu         sync.Mutex
 	events     []event
@@ -39,6 +40,7 @@ type expulsion struct{ session, user string }
 func newJournal() *journal {
 	return &journal{
 		news:       make(chan struct{}, 1),
+		workflows:  &workflows{continuing: map[namedTasks]bool{}},
 		rows:       map[string]*wire.SessionRow{},
 		changed:    map[string]bool{},
 		migrations: map[string]error{},
@@ -146,12 +148,13 @@ func (j *journal) updateRow(id string, st *store.Reader) {
 		delete(j.rows, id)
 		j.events = append(j.events, event{Type: "ended", Session: id})
 	}
+	j.workflows.observe(id, former, j.rows[id])
 }
 
 // recordKeptFailures records the failures that row keeps, and former did not. j.mu is held.
 func (j *journal) recordKeptFailures(former, row *wire.SessionRow) {
-	known := worker.ListKept(former)
-	for _, kept := range worker.ListKept(row) {
+	known := listFailures(former)
+	for _, kept := range listFailures(row) {
 		if slices.ContainsFunc(known, func(k worker.Kept) bool { return proto.Equal(k.KeptFailure, kept.KeptFailure) }) {
 			continue
 		}
@@ -259,6 +262,13 @@ func (j *journal) row(id string) *wire.SessionRow {
 	return j.rows[id]
 }
 
+// listRows returns the rows of all sessions, by id.
+func (j *journal) listRows() []*wire.SessionRow {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.SortedFunc(maps.Values(j.rows), func(a, b *wire.SessionRow) int { return cmp.Compare(a.GetId(), b.GetId()) })
+}
+
 // hasRow reports whether the row of any session matches.
 func (j *journal) hasRow(matches func(*wire.SessionRow) bool) bool {
 	j.mu.Lock()
@@ -293,7 +303,7 @@ func (j *journal) describe(row *wire.SessionRow) *storedFields {
 		Alarms:       []alarm{},
 		Tasks:        []task{},
 		Members:      []string{},
-		KeptFailures: len(worker.ListKept(row)),
+		KeptFailures: len(listFailures(row)),
 	}
 	for _, c := range row.GetState() {
 		if key, ok := strings.CutPrefix(c.GetKey(), wire.AppPrefix); ok {
@@ -303,10 +313,7 @@ func (j *journal) describe(row *wire.SessionRow) *storedFields {
 	for _, t := range row.GetTimers() {
 		switch id, state := t.GetId(), t.GetState(); {
 		case id.IsTask():
-			s.Tasks = append(s.Tasks, task{
-				Name: taskName(id), Key: id.GetKey(), Input: t.GetPayload(),
-				Attempts: state.GetAttempts(), Outputs: state.GetCheckpointOutputs(), Checkpoint: state.GetCheckpoint(),
-			})
+			s.Tasks = append(s.Tasks, j.describeTask(t))
 		case id.BelongsToApp() && !id.IsStream():
 			s.Alarms = append(s.Alarms, alarm{
 				Name: id.GetName(), Key: id.GetKey(), Input: t.GetPayload(),
@@ -322,6 +329,22 @@ func (j *journal) describe(row *wire.SessionRow) *storedFields {
 		}
 	}
 	return s
+}
+
+func (j *journal) describeTask(t *wire.Timer) task {
+	state := t.GetState()
+	described := task{
+		Name: taskName(t.GetId()), Key: t.GetId().GetKey(), Input: t.GetPayload(),
+		Attempts: state.GetAttempts(), Outputs: state.GetCheckpointOutputs(), Checkpoint: state.GetCheckpoint(),
+	}
+	if isWaiting(t) {
+		described.WaitsFor = wire.StepName(state.GetWaiting())
+		described.DueUS = int64(t.GetDueUs() - j.beganUS)
+	}
+	if t.IsHeld() {
+		described.Held = state.GetKept().GetError().GetMessage()
+	}
+	return described
 }
 
 // attachedMembers returns the ids of the members that have an attached tab, sorted.

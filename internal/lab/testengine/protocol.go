@@ -184,6 +184,11 @@ type task struct {
 	Attempts   uint32          `json:"attempts"`
 	Outputs    uint64          `json:"outputs"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
+	// WaitsFor is the name of the wait or the sleep in which the task is, and DueUS the time of its timeout.
+	WaitsFor string `json:"waits_for,omitempty"`
+	DueUS    int64  `json:"due_us,omitempty"`
+	// Held says why the task is held.
+	Held string `json:"held,omitempty"`
 }
 
 // errorBody has the fields of an error of the HTTP API.

@@ -26,8 +26,8 @@ type request struct {
 	id      uint64
 	session string
 	// until is the time up to which the request lets time pass.
-	until                 time.Time
-	runsAlarms, runsTasks bool
+	until                                time.Time
+	runsAlarms, runsTasks, runsWorkflows bool
 
 	// hurryUntil is the time on the node's clock at which requestPatience ends.
 	hurryUntil time.Duration
@@ -57,6 +57,9 @@ func (c *cluster) addRequest(r *request) {
 	}
 	if r.runsTasks {
 		c.gate.tasks.Store(true)
+	}
+	if r.runsWorkflows {
+		c.gate.workflows.Store(true)
 	}
 }
 
@@ -148,7 +151,7 @@ func (c *cluster) isBehind() (behind bool) {
 	behind = behind || c.postponed.isReleasing() || slices.ContainsFunc(c.requests, isDelayed)
 	return behind || c.journal.hasRow(func(row *wire.SessionRow) bool {
 		return hasPendingHook(row) || slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool {
-			return t.GetDueUs() <= nowUS && !c.isHeld(t)
+			return t.GetDueUs() <= nowUS && !c.isGated(row, t)
 		})
 	})
 }
@@ -160,14 +163,14 @@ func hasPendingHook(row *wire.SessionRow) bool {
 	})
 }
 
-// isHeld reports whether a timer has no work even if it is due. The gate holds back alarms and tasks. A stream's timer is
+// isGated reports whether a timer has no work even if it is due. The gate holds back alarms and tasks. A stream's timer is
 // always due, but its only work is the close hook.
-func (c *cluster) isHeld(t *wire.Timer) bool {
+func (c *cluster) isGated(row *wire.SessionRow, t *wire.Timer) bool {
 	if t.GetId().IsStream() {
 		return !t.GetState().GetStream().AwaitsHook()
 	}
 	if t.GetId().IsTask() {
-		return t.GetState().GetResult() == nil && !c.gate.tasks.Load()
+		return t.GetState().GetResult() == nil && !c.mayRunTask(row, t.GetId().GetName())
 	}
 	return c.gate.alarms.Load() <= 0
 }
@@ -179,7 +182,9 @@ func (c *cluster) endRequests(apps appStatus) {
 		switch {
 		case r.done != nil:
 			isOver = !r.isActing()
-		case r.runsTasks && !apps.hasAttempts && !c.journal.hasRow(hasOpenTask):
+		case c.awaitsAttempt(r, apps) && !r.runsTasks:
+			isOver = false
+		case r.runsTasks && !apps.hasAttempts && !c.journal.hasRow(c.hasOpenTask):
 			isOver = true
 		case r.runsTasks && isOver:
 			r.err = wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "a session still has a task after %v", tasksTimeout)
@@ -193,18 +198,30 @@ func (c *cluster) endRequests(apps appStatus) {
 		c.gate.alarms.Store(0)
 	}
 	c.gate.tasks.Store(slices.ContainsFunc(c.requests, func(r *request) bool { return r.runsTasks }))
+	c.gate.workflows.Store(slices.ContainsFunc(c.requests, func(r *request) bool { return r.runsWorkflows }))
 }
 
-// hasOpenTask reports whether a session has a task other than those whose failure it keeps.
-func hasOpenTask(row *wire.SessionRow) bool {
-	return slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool { return t.GetId().IsTask() && !t.KeepsFailure() })
+// hasOpenTask reports whether a session has a task that "run_tasks" must wait for. A task that waits or is held counts
+// only when it is due, and a task whose failure the session keeps never does.
+func (c *cluster) hasOpenTask(row *wire.SessionRow) bool {
+	return slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool {
+		if isWaiting(t) || t.IsHeld() {
+			return t.GetAttempt() != nil || t.GetDueUs() <= c.Clock.LogTimeUS()
+		}
+		return t.GetId().IsTask() && !t.KeepsFailure()
+	})
 }
 
-// timeLimit returns the time up to which the requests let time pass, if any does. A request for tasks lets it pass only
-// between attempts, so that no attempt times out because it takes real time.
+// awaitsAttempt reports whether a request lets no time pass because an attempt runs, so that no attempt times out
+// because it takes real time. An advance beside "run_tasks" does let it pass: that is how a test causes a timeout.
+func (c *cluster) awaitsAttempt(r *request, apps appStatus) bool {
+	return apps.hasAttempts && (r.runsTasks || r.runsWorkflows && !c.gate.tasks.Load() && c.journal.workflows.hasAttempts())
+}
+
+// timeLimit returns the time up to which the requests let time pass, if any does.
 func (c *cluster) timeLimit(apps appStatus) (limit time.Time, mayPass bool) {
 	for _, r := range c.requests {
-		if !(r.runsTasks && apps.hasAttempts) && (!mayPass || r.until.Before(limit)) {
+		if !c.awaitsAttempt(r, apps) && (!mayPass || r.until.Before(limit)) {
 			limit, mayPass = r.until, true
 		}
 	}
