@@ -8,7 +8,7 @@ ignore (
 	node_modules
 )
 
-// Keep raft-boltdb at 2.3.0 and raft-wal at 0.4.1: see "The Go module" in docs/operations/upgrading.md.
+// Keep raft-boltdb at 2.3.0 and raft-wal at 0.4.1: see "Installing" in docs/reference/go.md.
 require (
 	filippo.io/age v1.3.2
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0

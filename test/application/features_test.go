@@ -148,6 +148,15 @@ func TestFeatures(t *testing.T) {
 func renderFeatures() []byte {
 	b := bytes.NewBufferString(`# What handlers can do
 
+` + "```ts" + `
+calls: {
+  add(tx, n: number) {
+    tx.state.count += n                          // in Go: tx.Incr("count", n)
+    tx.setAlarm('reset', { afterMs: 60_000 })    // in Python: tx.set_alarm(reset, after=60)
+  },
+},
+` + "```" + `
+
 You write handlers [in Go](../start/go.md), where they run in the nodes, or [in TypeScript](../start/typescript.md) or [Python](../start/python.md), where they run in an app. A dash means that the language lacks the feature.
 
 | a handler can | Go | TypeScript | Python |

@@ -87,7 +87,9 @@ type cell struct {
 func (rs results) page() []byte {
 	b := bytes.NewBufferString(`# The promises on each path
 
-You reach a session with a *client*. Its *handler* runs in Go on the nodes, or in an app in TypeScript or Python. The node that your client connects to is the session's owner, another node of the owner's cell, or a node of another cell. ` + "`make test-paths`" + ` runs each scenario below on all 27 combinations with real processes, and writes this page.
+` + "```sh\nmake test-paths\n```" + `
+
+You reach a session with a *client*. Its *handler* runs in Go on the nodes, or in an app in TypeScript or Python. The node that your client connects to is the session's owner, another node of the owner's cell, or a node of another cell. The command runs each scenario below on all 27 combinations with real processes, and writes this page.
 
 Each entry has three marks: through the owner, another node, and another cell. ✓ means that the scenario passed. A number refers to a note that says why the path keeps only a part of the promise.
 
