@@ -94,3 +94,20 @@ func TestErrorsOfATaskMatchItsContext(t *testing.T) {
 		a.Advance(time.Second)
 	})
 }
+
+func TestContextThatDerivesFromATaskTimesOutWithIt(t *testing.T) {
+	var c counter
+	work := func(task *server.TaskCtx, _ int) (string, error) {
+		ctx, cancel := context.WithTimeout(task, time.Hour)
+		defer cancel()
+		<-ctx.Done()
+		if ctx.Err() != context.DeadlineExceeded || baton.CodeOf(context.Cause(ctx)) != baton.CodeTaskLost {
+			t.Errorf("the context has ended with %v, because of %v", ctx.Err(), context.Cause(ctx))
+		}
+		return "", nil
+	}
+	run(t, c.register(work, server.TaskAttempts(1)), func(t *testing.T, a *app) {
+		a.do(a.open("s"), c.start(0))
+		a.AwaitTasks("s")
+	})
+}

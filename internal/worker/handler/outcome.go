@@ -69,13 +69,22 @@ func (o Outcome) Err() error {
 	return PermanentError{wire.AppError(o.Error.Code, o.Error.Message)}
 }
 
-// Encode returns the outcome as JSON.
+// Encode returns the outcome as JSON. It keeps the bytes of Value, because the reply of a commit may only look like
+// JSON, and package json would remove its white space.
 func (o Outcome) Encode() []byte {
+	value := o.Value
+	if value != nil {
+		o.Value = json.RawMessage("null") // no other field that is set together with a value has this text
+	}
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false) // escaping could make a value six times as large
-	_ = e.Encode(o)        // ResultOutcome has checked the value
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
+	e.SetEscapeHTML(false) // escaping could make a message six times as large
+	_ = e.Encode(o)
+	item := bytes.TrimSuffix(b.Bytes(), []byte("\n"))
+	if value == nil {
+		return item
+	}
+	return bytes.Replace(item, []byte("null"), value, 1)
 }
 
 // DecodeOutcome is the inverse of Outcome.Encode.

@@ -26,7 +26,8 @@ type TaskRunner interface {
 	Policy(session, name string) *TaskPolicy
 	// HasTasks reports whether the application has any task.
 	HasTasks() bool
-	// HasCapacity reports whether this node is below its limit of running attempts, so that another attempt may begin.
+	// HasCapacity reports whether another attempt may begin: this node is below its limit of running attempts, and is not
+	// about to stop.
 	HasCapacity() bool
 	// Start begins an attempt that the log has recorded. It does not block.
 	Start(TaskAttempt)

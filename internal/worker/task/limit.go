@@ -7,11 +7,15 @@ import (
 )
 
 // timeLimit is the context of an attempt. It is like that of context.WithTimeoutCause, but each step renews the
-// deadline. A context that is derived from it ends with context.Canceled, and has the timeout as its cause.
+// deadline.
 type timeLimit struct {
 	context.Context
 	cancel context.CancelCauseFunc
 	limit  time.Duration
+	// child ends with Context, and supplies the channel of Done. If package context found the channel of Context there, it
+	// would bypass Err, and derived contexts would end with context.Canceled after a timeout.
+	child       context.Context
+	cancelChild context.CancelFunc
 
 	mu       sync.Mutex
 	deadline time.Time
@@ -22,6 +26,7 @@ type timeLimit struct {
 func withTimeLimit(parent context.Context, limit time.Duration) *timeLimit {
 	l := &timeLimit{limit: limit, deadline: time.Now().Add(limit)}
 	l.Context, l.cancel = context.WithCancelCause(parent)
+	l.child, l.cancelChild = context.WithCancel(l.Context)
 	l.timer = time.AfterFunc(limit, func() { l.cancel(errTimedOut) })
 	return l
 }
@@ -32,8 +37,10 @@ func (l *timeLimit) Deadline() (time.Time, bool) {
 	return l.deadline, true
 }
 
+func (l *timeLimit) Done() <-chan struct{} { return l.child.Done() }
+
 func (l *timeLimit) Err() error {
-	err := l.Context.Err()
+	err := l.child.Err()
 	if err != nil && context.Cause(l.Context) == error(errTimedOut) {
 		return context.DeadlineExceeded
 	}
@@ -54,6 +61,7 @@ func (l *timeLimit) renew() {
 func (l *timeLimit) stop() {
 	l.timer.Stop()
 	l.cancel(context.Canceled)
+	l.cancelChild()
 }
 
 // cutOff returns why the attempt was cut off, or nil if it may still run. It also compares the deadline with the clock,

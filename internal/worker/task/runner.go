@@ -138,6 +138,9 @@ func (r *Runner) HasTasks() bool { return len(r.cfg.Tasks) > 0 }
 
 // HasCapacity implements handler.TaskRunner.
 func (r *Runner) HasCapacity() bool {
+	if r.isDraining.Load() {
+		return false
+	}
 	if r.Stats().Running < RunningMax {
 		return true
 	}
@@ -192,7 +195,8 @@ func (r *Runner) Stats() Stats {
 	}
 }
 
-// Drain makes each attempt that has steps end after its present step. Its task continues at the session's owner.
+// Drain makes each attempt that has steps end after its present step, and lets no further attempt begin, because the
+// node's end would cut it off. The tasks continue at the next owners of their sessions.
 func (r *Runner) Drain() { r.isDraining.Store(true) }
 
 // Close cancels all attempts, and does not wait for them. They report nothing more: their tasks

@@ -49,13 +49,12 @@ type Steps struct {
 	examples examples
 	// running has the keys of the last request that have no outcome yet. The value is true for a step that has failed,
 	// and that the next attempt runs again.
-	running     map[string]bool
-	failure     error // of one such step
-	isGroup     bool  // the last request has several steps
-	outside     use   // how the task has used its session outside a step, if it has
-	hasAdvanced bool  // a step has ended in this attempt
-	isLeaving   bool
-	over        error // why the attempt has ended early; it replaces the result of the task's function
+	running   map[string]bool
+	failure   error // of one such step
+	isGroup   bool  // the last request has several steps
+	outside   use   // how the task has used its session outside a step, if it has
+	isLeaving bool
+	over      error // why the attempt has ended early; it replaces the result of the task's function
 }
 
 func newSteps(info handler.TaskAttempt, r *reporter, limit *timeLimit, isDraining func() bool) *Steps {
@@ -150,7 +149,7 @@ func (s *Steps) begin(keys []string) (answers []Answer, wasHeld bool, _ error) {
 		return nil, false, s.refuse(misusef("a group has at most %d steps, not %d: use several groups", GroupStepsMax, len(keys)))
 	}
 	if s.replay.hasNew(keys) {
-		if s.isLeaving || s.hasAdvanced && s.isDraining() {
+		if s.isLeaving || s.isDraining() {
 			return nil, false, s.end(PostponedError{After: time.Millisecond})
 		}
 		wasHeld = s.info.Hold != nil
@@ -361,7 +360,6 @@ func (s *Steps) finishStep(key string, err error) error {
 	}
 	delete(s.running, key)
 	if len(s.running) == 0 {
-		s.hasAdvanced = true
 		s.info.Number = 1
 		s.info.Losses = nil
 		s.info.Checkpoint = nil
