@@ -63,12 +63,12 @@ func (c *Cluster) must(action string, err error) {
 }
 
 // Settle returns when all work is done that needs no time: messages are delivered, hooks and due alarms
-// have run, pushes have arrived, and each task has ended or waits.
+// have run, pushes have arrived, and each task has ended or is blocked.
 func (c *Cluster) Settle() { synctest.Wait() }
 
 // Advance lets d pass, and settles. Alarms, retries, time limits and timers of the application run at
-// their times; a session expires within a second after its TTL. Time in which nothing is due costs
-// nothing.
+// their times, and workflows continue when their waits time out. A session expires within a second after
+// its TTL. Time in which nothing is due costs nothing.
 func (c *Cluster) Advance(d time.Duration) {
 	c.world.Clock.OrderBeforeTimers()
 	time.Sleep(d)
@@ -79,7 +79,10 @@ func (c *Cluster) Advance(d time.Duration) {
 const awaitMax = 7 * 24 * time.Hour
 
 // AwaitTasks lets time pass until the session has no task, including tasks that result handlers start,
-// and settles. It does not wait for a task whose result is kept; see [Cluster.KeptFailures]. It ends the test after a week of virtual time.
+// and settles. It ends the test after a week of virtual time.
+//
+// It does not wait for a task that is in a wait or a sleep; use [Cluster.Advance] for that. Nor does it wait for a task
+// that is held, or whose result is kept; see [Cluster.KeptFailures].
 func (c *Cluster) AwaitTasks(session string) {
 	c.t.Helper()
 	late := time.NewTimer(awaitMax)
@@ -89,7 +92,7 @@ func (c *Cluster) AwaitTasks(session string) {
 		applied := c.world.Log.NextEntry()
 		var timers []*wire.Timer
 		c.world.Log.View(func(st *store.Reader) { timers = st.Row(session).GetTimers() })
-		if !slices.ContainsFunc(timers, func(t *wire.Timer) bool { return t.GetId().IsTask() && !t.KeepsFailure() }) {
+		if !slices.ContainsFunc(timers, isBusyTask) {
 			return
 		}
 		c.world.Clock.OrderBeforeTimers()
@@ -99,6 +102,11 @@ func (c *Cluster) AwaitTasks(session string) {
 			c.t.Fatalf("batontest: session %q still has a task after %v", session, awaitMax)
 		}
 	}
+}
+
+// isBusyTask reports whether a timer has a task that runs, or that will run again after a backoff.
+func isBusyTask(t *wire.Timer) bool {
+	return t.GetId().IsTask() && !t.KeepsFailure() && t.GetState().GetWaiting() == ""
 }
 
 // Owner settles, and returns the name of the node that owns a session: n1, n2 or n3. It returns "" if

@@ -9,11 +9,11 @@ import (
 )
 
 // KeptFailures settles, and returns the number of alarms, results of tasks and returned messages that a session keeps
-// because neither their handler nor a hook has applied them.
+// because neither their handler nor a hook has applied them. Held tasks count too.
 func (c *Cluster) KeptFailures(session string) int { return len(c.listKept(session)) }
 
 // RetryFailures retries a session's kept failures as `baton session retry` does, and settles. It returns the
-// errors of the failures that are still kept.
+// errors of the failures that are still kept. A task that stays held causes no error.
 func (c *Cluster) RetryFailures(session string) (err error) {
 	c.t.Helper()
 	for _, kept := range c.listKept(session) {
