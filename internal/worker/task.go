@@ -108,6 +108,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	hasJournal := slices.ContainsFunc(b.act.collections, func(l *wire.Collection) bool { return l.GetName() == journal })
 	run.committed = func(res *wire.Result) {
 		countLoss(res)
+		b.s.keepActive() // otherwise reading the journal would cost a marker, and the first report another activation
 		w.cfg.Tasks.Start(handler.TaskAttempt{
 			Session:     b.s.id,
 			Name:        name,
