@@ -8,6 +8,9 @@ var budgets = map[string]work{
 	"open":       {logBytes: 218, allocations: 100, rowOperations: 25.8, pebbleReads: 0},
 	"append":     {logBytes: 185, allocations: 41.8, rowOperations: 7.3, pebbleReads: 0},
 	"failover":   {logBytes: 26, allocations: 28.4, rowOperations: 7.5, pebbleReads: 0},
+	// A step with an empty result is one command. A wait is two: its start, and the start of the next attempt.
+	"step": {logBytes: 231, allocations: 94.6, rowOperations: 15.5, pebbleReads: 0},
+	"wait": {logBytes: 463, allocations: 179.3, rowOperations: 29.9, pebbleReads: 0},
 	// The query that wakes a session also restarts its TTL.
 	"wake": {logBytes: 138, allocations: 104.4, rowOperations: 19.8, pebbleReads: 2.3},
 	// The owner answers a query under its lease.

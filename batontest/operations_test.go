@@ -1,6 +1,7 @@
 package batontest_test
 
 import (
+	"context"
 	"crypto/rand"
 	"fmt"
 	"testing"
@@ -30,7 +31,26 @@ func newWorkMux() *server.Mux {
 		_, err := notes.Append(tx, string(value))
 		return nil, err
 	})
+	addWorkflow(mux, "steps", func(t *server.TaskCtx, name string) error {
+		_, err := server.Step(t, name, func(context.Context, string) (none, error) {
+			time.Sleep(time.Second)
+			return none{}, nil
+		})
+		return err
+	})
+	addWorkflow(mux, "waits", func(t *server.TaskCtx, name string) error { return server.Sleep(t, name, time.Second) })
 	return mux
+}
+
+// addWorkflow adds a method that starts an endless workflow. Each of its turns must take a second.
+func addWorkflow(mux *server.Mux, method string, turn func(t *server.TaskCtx, name string) error) {
+	task := server.Task(mux, method, func(t *server.TaskCtx, _ none) (_ none, err error) {
+		for i := 0; err == nil; i++ {
+			err = turn(t, fmt.Sprint("turn-", i))
+		}
+		return none{}, err
+	}, func(*server.Tx, none, error) error { return nil })
+	mux.Handle(method, func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, none{}) })
 }
 
 // scene is a cluster whose sessions have one key each.
@@ -60,6 +80,8 @@ var operations = []operation{
 	{name: "open", run: (*scene).open},
 	{name: "append", attached: true, prepare: func(s *scene) { s.append() }, run: (*scene).append},
 	{name: "wake", prepare: (*scene).sleep, run: (*scene).wake, cold: true},
+	{name: "step", attached: true, prepare: func(s *scene) { s.startWorkflows("steps") }, run: (*scene).runTurn},
+	{name: "wait", attached: true, prepare: func(s *scene) { s.startWorkflows("waits") }, run: (*scene).runTurn},
 	{name: "failover", attached: true, run: (*scene).failOver},
 	{name: "move", attached: true, run: (*scene).move},
 	{name: "drain", attached: true, run: (*scene).drain},
@@ -133,6 +155,20 @@ func (s *scene) append() int {
 	})
 }
 
+// startWorkflows starts a workflow in each session, and lets it pass its first turn.
+func (s *scene) startWorkflows(method string) {
+	s.forEachClient(func(session *baton.Session) error {
+		_, err := session.Call(s.t.Context(), method, nil)
+		return err
+	})
+	s.Advance(1500 * time.Millisecond)
+}
+
+func (s *scene) runTurn() int {
+	s.Advance(time.Second)
+	return len(s.ids)
+}
+
 // callWithKeys does what the HTTP API does for a request with an Idempotency-Key.
 func (s *scene) callWithKeys() int {
 	for _, id := range s.ids {
@@ -156,16 +192,22 @@ func (s *scene) open() int {
 	return workSessions
 }
 
-// sleep proposes what the owners of idle sessions do, because those of batontest keep all sessions awake.
 func (s *scene) sleep() {
 	s.Advance(time.Hour)
 	for i, id := range s.ids {
-		cmd := &wire.Sleep{Number: uint64(i + 1), Sessions: []string{id}}
-		s.Log().View(func(st *store.Reader) { cmd.Owner, cmd.IdleSince = st.Location(id).GetOwner(), st.Position() })
-		s.Log().Commit(&wire.Command{Kind: &wire.Command_Sleep{Sleep: cmd}})
-		if s.Owner(id) != "" {
-			s.t.Fatalf("%s is awake", id)
-		}
+		putToSleep(s.t, s.Cluster, id, uint64(i+1))
+	}
+}
+
+// putToSleep proposes what the owner of an idle session does, because those of batontest keep all sessions awake. The
+// number must rise with each call.
+func putToSleep(t *testing.T, c *batontest.Cluster, id string, number uint64) {
+	t.Helper()
+	cmd := &wire.Sleep{Number: number, Sessions: []string{id}}
+	c.Log().View(func(st *store.Reader) { cmd.Owner, cmd.IdleSince = st.Location(id).GetOwner(), st.Position() })
+	c.Log().Commit(&wire.Command{Kind: &wire.Command_Sleep{Sleep: cmd}})
+	if c.Owner(id) != "" {
+		t.Fatalf("%s is awake", id)
 	}
 }
 

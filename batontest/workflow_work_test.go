@@ -1,0 +1,146 @@
+package batontest_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+)
+
+// listCommands returns the kinds of the commands that the log gets during f. It omits the ticks, with which the leader
+// advances the log's time in any cluster.
+func listCommands(c *batontest.Cluster, f func()) string {
+	c.Settle()
+	before := len(c.Log().Entries())
+	f()
+	c.Settle()
+	var kinds []string
+	for _, e := range c.Log().Entries()[before:] {
+		for _, cmd := range e.GetCommands() {
+			if cmd.GetTick() == nil {
+				kinds = append(kinds, strings.TrimPrefix(fmt.Sprintf("%T", cmd.GetKind()), fmt.Sprintf("%T_", (*wire.Command)(nil))))
+			}
+		}
+	}
+	return strings.Join(kinds, " ")
+}
+
+func TestStepIsOneCommandAndWaitIsTwo(t *testing.T) {
+	// Each part follows a step that takes a second. The first Write is the end of that step.
+	commit := func(t *server.TaskCtx) error { return commitPayment(t, "paid") }
+	wait := func(t *server.TaskCtx) error { return server.Sleep(t, "gate", day) }
+	for name, c := range map[string]struct {
+		part   func(*server.TaskCtx) error
+		during func(*workflow)
+		want   string
+	}{
+		"a step":   {func(*server.TaskCtx) error { return nil }, func(*workflow) {}, "Write"},
+		"a commit": {commit, func(*workflow) {}, "Write Write"},
+		"a wait":   {wait, func(f *workflow) { f.Advance(day) }, "Write Write Write"},
+		"a wait and the call that resolves it": {wait, func(f *workflow) {
+			batontest.Call(f.s, resolveWait, "gate")
+		}, "Write Write Write Write"},
+		"a wait in a session that becomes idle": {wait, func(f *workflow) {
+			f.s.Leave()
+			f.AdvanceWithPolls(time.Minute)
+			f.Advance(day - time.Minute)
+		}, "Write Write Detach Claim Write"},
+		"a wait in a session that sleeps": {wait, func(f *workflow) {
+			f.s.Leave()
+			f.AdvanceWithPolls(time.Minute)
+			putToSleep(f.t, f.Cluster, "s", 1)
+			f.Advance(day - time.Minute)
+		}, "Write Write Detach Sleep Assign Claim Write"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			code := func(f *workflow, t *server.TaskCtx) error {
+				return cmp.Or(f.step(t, "before"), c.part(t), f.step(t, "after"))
+			}
+			runWorkflow(t, code, func(t *testing.T, f *workflow) {
+				f.start()
+				got := listCommands(f.Cluster, func() {
+					f.Advance(time.Second)
+					c.during(f)
+				})
+				if got != c.want || len(f.keys["after"]) != 1 {
+					t.Errorf("the log has got %q, want %q; the steps are %q", got, c.want, f.keys)
+				}
+			})
+		})
+	}
+}
+
+func TestWaitingTasksCostNothing(t *testing.T) {
+	const tasksOfSession = 10
+	tasks := 100_000
+	if testing.Short() {
+		tasks = 1000
+	}
+	var attempts, requests atomic.Int64
+	newMux := func() *server.Mux {
+		mux := server.NewMux()
+		mux.Use(func(next server.Invoker) server.Invoker {
+			return func(r server.Request) ([]byte, error) {
+				requests.Add(1)
+				return next(r)
+			}
+		})
+		task := server.Task(mux, "flow", func(t *server.TaskCtx, _ none) (none, error) {
+			attempts.Add(1)
+			return none{}, server.Sleep(t, "gate", 30*day)
+		}, func(*server.Tx, none, error) error { return nil })
+		mux.Handle("start", func(tx *server.Tx, _ []byte) (_ []byte, err error) {
+			for i := range tasksOfSession {
+				err = errors.Join(err, task.WithKey(fmt.Sprint(i)).Start(tx, none{}))
+			}
+			return nil, err
+		})
+		mux.Handle("resolve", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.WithKey("0").Resolve(tx, "gate", true) })
+		return mux
+	}
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		node := c.Backend()
+		c.Settle()
+		goroutines := runtime.NumGoroutine()
+		for i := range tasks / tasksOfSession {
+			id, _, err := node.OpenSession(t.Context(), server.SessionOptions{ID: fmt.Sprint("s", i), TTL: time.Hour})
+			rig.Must(t, err)
+			_, err = node.Call(t.Context(), id, "start", nil)
+			rig.Must(t, err)
+			c.Settle()
+		}
+		c.AdvanceWithPolls(time.Minute) // the sessions become idle
+		if got := attempts.Swap(0); got != int64(tasks) {
+			t.Fatalf("%d attempts have begun the waits", got)
+		}
+		requests.Store(0)
+
+		commands := listCommands(c, func() {
+			c.AdvanceWithPolls(time.Minute)
+			c.Advance(29 * day)
+		})
+		if commands != "" || attempts.Load()+requests.Load() != 0 {
+			t.Errorf("the waits have caused %d attempts, %d requests, and the commands %.200q", attempts.Load(), requests.Load(), commands)
+		}
+		// The margin is for goroutines of the runtime and of earlier tests.
+		if active, more := c.CountActiveSessions(), runtime.NumGoroutine()-goroutines; active != 0 || more > 20 {
+			t.Errorf("the waits hold %d active sessions and %d goroutines", active, more)
+		}
+
+		_, err := node.Call(t.Context(), "s0", "resolve", nil)
+		rig.Must(t, err)
+		c.Settle()
+		if attempts.Load() != 1 {
+			t.Errorf("%d tasks have continued, want the one that was resolved", attempts.Load())
+		}
+	})
+}
