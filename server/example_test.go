@@ -6,6 +6,7 @@ import (
 	"log"
 	"log/slog"
 	"strconv"
+	"time"
 
 	"github.com/baton-cluster/baton/server"
 )
@@ -24,6 +25,50 @@ func ExampleOpen() {
 	reply, _ := node.Call(ctx, id, "greet", []byte("Ada"))
 	fmt.Printf("%s\n", reply)
 	// Output: hello, Ada
+}
+
+// An order is charged once, and then waits up to three days for an approval.
+func ExampleStep() {
+	ctx := context.Background()
+	mux := server.NewMux()
+	ended := make(chan string, 1)
+	checkout := server.Task(mux, "checkout", func(t *server.TaskCtx, cents int) (string, error) {
+		receipt, err := server.Step(t, "charge", func(context.Context, string) (string, error) {
+			fmt.Println("charging", cents)
+			return "r-1", nil
+		})
+		if err != nil {
+			return "", err
+		}
+		manager, ok, err := server.WaitFor[string](t, "approval", 72*time.Hour)
+		if err != nil {
+			return "", err // the task waits, and then runs again without another charge
+		}
+		if !ok {
+			return receipt + " was not approved in time", nil
+		}
+		return receipt + " was approved by " + manager, nil
+	}, func(_ *server.Tx, result string, _ error) error {
+		ended <- result
+		return nil
+	})
+	mux.Handle("place", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, checkout.Start(tx, 350) })
+	mux.Handle("approve", func(tx *server.Tx, manager []byte) ([]byte, error) {
+		return nil, checkout.Resolve(tx, "approval", string(manager))
+	})
+
+	node, err := server.Open(ctx, server.Config{Mux: mux})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer node.Close()
+	id, _, _ := node.OpenSession(ctx, server.SessionOptions{})
+	_, _ = node.Call(ctx, id, "place", nil)
+	_, _ = node.Call(ctx, id, "approve", []byte("Ada"))
+	fmt.Println(<-ended)
+	// Output:
+	// charging 350
+	// r-1 was approved by Ada
 }
 
 func ExampleRun() {
