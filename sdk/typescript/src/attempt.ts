@@ -3,35 +3,16 @@ import type { Cancellation } from './cancellation.js'
 import { addCollections, type Channel, outputOf } from './collections.js'
 import type { TaskContext } from './context.js'
 import type { SessionType } from './define.js'
-import type { Fetch } from './edits.js'
 import { AppError, PermanentError } from './errors.js'
-import { encode } from './json.js'
 import { inputOf, type TaskMessage } from './protocol.js'
 import { InvalidValueError } from './refusals.js'
 import { unknownHandler } from './run.js'
 import { Draft } from './state.js'
-import { runHasEnded } from './strays.js'
 import { encodePayload, toPayload } from './streams/payload.js'
+import { encodeValue, type TaskRequests } from './task-requests.js'
+import { Workflow } from './workflow.js'
 
-/** An attempt's way to its node. Values are JSON texts. */
-export interface TaskLink {
-  /** Resolves when the node has acknowledged an output or a checkpoint. */
-  report(type: 'emit' | 'checkpoint', value: string): Promise<void>
-  /** Resolves when the node has queued a stream's message. `members` are the further members of the JSON object. */
-  send(members: string): Promise<void>
-  call(name: string, input: string | undefined): Promise<unknown>
-  fetch: Fetch
-}
-
-const maxValueBytes = 1008 << 10
 const maxStreamMessageBytes = 1000 << 10
-
-function encodeValue(value: unknown, subject: string): string {
-  const text = encode(value, subject) ?? 'null'
-  if (Buffer.byteLength(text) > maxValueBytes)
-    throw new AppError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
-  return text
-}
 
 /** Returns the members of the message `send` that follow its `id`. */
 function encodeSend(stream: string, message: unknown, checkpoint: unknown): string {
@@ -45,79 +26,85 @@ function encodeSend(stream: string, message: unknown, checkpoint: unknown): stri
   return `"stream":${JSON.stringify(stream)},${encodePayload(payload)},"checkpoint":${encodeValue(checkpoint, 'the checkpoint')}`
 }
 
-/** Runs one attempt of a task, and returns its result as JSON text, after all of its reports have ended. */
-export async function runAttempt(
-  type: SessionType | undefined,
+/** Returns the members `name` and `value` of a message that runs a handler. */
+function encodeCall(type: SessionType, name: string, input: unknown): string {
+  if (!type.calls.has(name) && !type.queries.has(name))
+    throw new TypeError(`no call "${name}": add its handler to calls`)
+  return `"name":"${name}"${input === undefined ? '' : `,"value":${encodeValue(input, 'the input')}`}`
+}
+
+function createContext(
+  type: SessionType,
   message: TaskMessage,
-  cancellation: Cancellation,
-  link: TaskLink,
-): Promise<string> {
-  const task = type?.tasks.get(message.name)
-  if (!type || !task) throw unknownHandler(message)
-
-  let ended = false
-  let lastRequest: Promise<unknown> = Promise.resolve()
-
-  // Reports and reads are sent one at a time, also if the task does not await them.
-  function inTurn<T>(name: string, send: () => Promise<T>): Promise<T> {
-    const late = ended
-    const sent = lastRequest.then(() => {
-      if (late) throw runHasEnded(new Error(`${name} was called after the task had returned`))
-      cancellation.signal.throwIfAborted()
-      return send()
-    })
-    lastRequest = sent.catch(() => {})
-    return sent
-  }
-
-  function report(kind: 'emit' | 'checkpoint', value: unknown): Promise<void> {
-    const text = encodeValue(value, `the value of ${kind}`)
-    return inTurn(kind, () => link.report(kind, text))
-  }
-
-  function send(stream: string, message: unknown, checkpoint: unknown): Promise<void> {
-    const members = encodeSend(stream, message, checkpoint)
-    return inTurn('send', () => link.send(members))
-  }
-
-  function call(name: string, input: unknown): Promise<any> {
-    if (!type!.calls.has(name) && !type!.queries.has(name))
-      throw new TypeError(`no call "${name}": add its handler to calls`)
-    const text = input === undefined ? undefined : encodeValue(input, 'the input')
-    return inTurn('call', () => link.call(name, text))
-  }
+  signal: AbortSignal,
+  requests: TaskRequests,
+  workflow: Workflow,
+): TaskContext {
+  const inTurn = <T>(name: string, action: () => Promise<T>) => workflow.guard(requests.inTurn(name, action))
+  const report = (kind: 'emit' | 'checkpoint' | 'send', members: string) =>
+    inTurn(kind, async () => void (await requests.ask(kind, members)))
 
   const channel: Channel = {
     edit() {
       throw new InvalidValueError('a task cannot change the session: use call, or return a result and apply it in done')
     },
-    read: (selection, convert) => inTurn('a read', () => link.fetch(selection, []).then(convert)),
+    read: (selection, convert) =>
+      inTurn('a read', () => requests.ask('read', `"select":${JSON.stringify(selection)}`).then(convert)),
   }
 
   const context: TaskContext = {
     session: message.session,
     key: message.key ?? '',
     identity: message.identity ?? '',
-    attempt: message.attempt,
+    get attempt() {
+      return workflow.attempt
+    },
     idempotencyKey: message.request ?? '',
     traceparent: message.traceparent,
-    signal: cancellation.signal,
-    resume: message.checkpoint,
-    emit: value => report('emit', value),
-    call,
+    signal,
+    get resume() {
+      return workflow.resume
+    },
+    emit: value => report('emit', `"value":${encodeValue(value, 'the value of emit')}`),
+    call(name, input) {
+      const members = encodeCall(type, name, input)
+      return inTurn('call', () => requests.ask('call', members))
+    },
     output: (name, options) => outputOf(channel, name, options),
-    checkpoint: value => report('checkpoint', value),
-    stream: id => ({ send: (message, checkpoint) => send(id, message, checkpoint) }),
+    checkpoint: value => report('checkpoint', `"value":${encodeValue(value, 'the value of checkpoint')}`),
+    stream: id => ({ send: (message, checkpoint) => report('send', encodeSend(id, message, checkpoint)) }),
     state: () =>
       channel.read({ state: true }, page => ({ ...type.shape.createObject(new Draft(toState(page.state ?? {}))) })),
+    step: (name, run) => workflow.step(name, run),
+    all: steps => workflow.all(steps),
+    commit: (name, call, input) => workflow.commit(name, encodeCall(type, call, input)),
+    waitFor: (name, options) => workflow.waitFor(name, options?.timeoutMs),
+    sleep: (name, ms) => workflow.sleep(name, ms),
   }
   addCollections(context, type.collections, channel)
+  return context
+}
+
+/**
+ * Runs one attempt of a task, and returns its result as JSON text, after all of its requests have ended. The promise may never
+ * settle if the attempt is cancelled. `onException` gets what the function of a step has thrown.
+ */
+export async function runAttempt(
+  type: SessionType | undefined,
+  message: TaskMessage,
+  cancellation: Cancellation,
+  requests: TaskRequests,
+  onException: (step: string, thrown: unknown) => void,
+): Promise<string> {
+  const task = type?.tasks.get(message.name)
+  if (!type || !task) throw unknownHandler(message)
+  const workflow = new Workflow(message, requests, cancellation, onException)
   let result: unknown
   try {
-    result = await task(context, inputOf(message))
+    result = await task(createContext(type, message, cancellation.signal, requests, workflow), inputOf(message))
   } finally {
-    ended = true
-    await lastRequest
+    workflow.end()
+    await requests.end()
   }
   try {
     return encodeValue(result, "the task's result")

@@ -3,7 +3,7 @@ import WebSocket from 'ws'
 import { parseExactly } from './client/integers.js'
 import { Dispatcher, type Runtime } from './dispatcher.js'
 import { Outbox } from './outbox.js'
-import { maxMessageBytes, type NodeMessage, type NodesMessage, subprotocol } from './protocol.js'
+import { maxReceivedBytes, type NodeMessage, type NodesMessage, subprotocol } from './protocol.js'
 
 const handshakeTimeoutMs = 3000
 const maxSilentSeconds = 10
@@ -38,7 +38,7 @@ export class Connection {
     const socket = (this.#socket = new WebSocket(url.replace(/^http/, 'ws') + '/v1/apps', subprotocol, {
       headers: { authorization: `Bearer ${token}` },
       handshakeTimeout: handshakeTimeoutMs,
-      maxPayload: maxMessageBytes,
+      maxPayload: maxReceivedBytes,
       perMessageDeflate: false,
     }))
     this.#outbox = new Outbox(socket)

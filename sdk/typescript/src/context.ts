@@ -21,6 +21,30 @@ export interface TaskProgress<Checkpoint = unknown> {
   readonly checkpoint: Checkpoint | undefined
 }
 
+/** What the function of a step gets. */
+export interface StepContext {
+  /** The same in all attempts of the step, and different for each step. Pass it to services that deduplicate. */
+  readonly idempotencyKey: string
+  /** Aborts when the step times out, the task is cancelled, or the connection to its node ends. The result is then dropped. */
+  readonly signal: AbortSignal
+}
+
+export type StepFunction<Result = unknown> = (step: StepContext) => Result
+export type NamedStep = readonly [name: string, run: StepFunction]
+
+/** What a task has recorded about a step or a wait. */
+export type StepOutcome<Result = any> =
+  /** The step has a result, or the wait a value. */
+  | { readonly status: 'ok'; readonly result: Result; readonly error?: undefined }
+  /** The step has failed for good. */
+  | {
+      readonly status: 'failed'
+      readonly result?: undefined
+      readonly error: { readonly code: string; readonly message: string }
+    }
+  /** `timed_out` is for a wait or a sleep whose time has passed. `pending` is for the present wait, and for a step that will be retried. */
+  | { readonly status: 'timed_out' | 'pending'; readonly result?: undefined; readonly error?: undefined }
+
 /** A user of a session with all its tabs, or one anonymous tab. */
 export interface Member {
   /** Unique within the session, and the same in all sessions for a user. For most users it equals `identity`. */
@@ -88,6 +112,14 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   task<Checkpoint = unknown>(name: NameIn<D['tasks']>, options?: Keyed): TaskProgress<Checkpoint> | undefined
   /** Returns the values of a task's pushes so far. They are kept until the handler that ends the task has returned. */
   output(name: NameIn<D['tasks']>, options?: Keyed): ListReader<TaskOutput>
+  /**
+   * Resolves to the outcomes of a task's steps and waits by name, as they were before this handler. A step in its first attempt is
+   * missing. They are kept until the handler that ends the task has returned, so `done` and a handler that cancels can read them.
+   */
+  steps<Results = Record<string, any>>(
+    task: NameIn<D['tasks']>,
+    options?: Keyed,
+  ): Promise<{ readonly [Name in keyof Results]?: StepOutcome<Results[Name]> }>
 }
 
 /** Tells apart the alarms or tasks of one handler. */
@@ -182,6 +214,11 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   startTask<Name extends NameIn<D['tasks']>>(name: Name, ...input: Optional<D['tasks'][Name], [options?: Keyed]>): void
   /** Cancels a task, and returns whether it was running. Its `done` handler does not run. */
   cancelTask(name: NameIn<D['tasks']>, options?: Keyed): boolean
+  /**
+   * Ends a task's wait or sleep with a value of up to 1008 KiB, by default null. The task need not be waiting yet. The request fails
+   * with `wait_ended` if the wait was resolved or has timed out, or if the task is not running. The handler cannot catch that.
+   */
+  resolve(task: NameIn<D['tasks']>, wait: string, value?: unknown, options?: Keyed): void
   /** Returns a stream, or undefined if it is not open. If the type has several streams, a check of `name` gives it its type. */
   stream(id: string): AnyStream<D['streams']> | undefined
   /** The session's open streams. */
@@ -221,19 +258,21 @@ export type MigrationTx<C = {}, D extends Declared = Declared> = Tx<Record<strin
 export type TaskContext<Checkpoint = any, S = unknown, C = {}, Outgoing = any> = TaskMembers<Checkpoint, S, Outgoing> &
   Readers<C>
 
+type ResultOf<Step> = Step extends readonly [string, StepFunction<infer Result>] ? Awaited<Result> : never
+
 export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   readonly session: string
   readonly key: string
   readonly identity: string
-  /** Counts from 1. */
+  /** Counts from 1, and again for each step. */
   readonly attempt: number
   /** The same for all attempts. Pass it to services that deduplicate. */
   readonly idempotencyKey: string
   /** The attempt's span as a W3C traceparent, if the node traces. */
   readonly traceparent?: string | undefined
-  /** Aborts when the task is cancelled or times out, or the connection to its node ends. The result is then dropped. */
+  /** Aborts when the task is cancelled, times out or begins a wait, or the connection to its node ends. The result is then dropped. */
   readonly signal: AbortSignal
-  /** The last checkpoint of the earlier attempts, if any. */
+  /** The last checkpoint of the earlier attempts, if any. A step's checkpoint ends with that step. */
   readonly resume: Checkpoint | undefined
   /**
    * Pushes a value of up to 1008 KiB to the session's clients, with the task's name as the topic. The session keeps it until the task
@@ -253,6 +292,38 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   stream(id: string): TaskStream<Outgoing, Checkpoint>
   /** Resolves to a copy of the session's present state. */
   state(): Promise<S>
+  /**
+   * Runs a step of a workflow, and resolves to its result once that is committed. When the task runs again, after a wait, a crash or a
+   * deploy, it gets the same result, and `run` is not called. The result is JSON of up to 1008 KiB, or undefined. The name has 1 to 256
+   * bytes, and differs from those of the task's other steps and waits.
+   *
+   * `run` is called at least once. The task's `attempts`, `backoffMs` and `timeoutMs` apply to each step. After the last attempt, the
+   * step rejects with an AppError that has only the code and the message of the error. Uncaught, it ends the task without a retry.
+   *
+   * Await each step and wait before the next begins. Before the last of them, read, call and emit only inside steps. Otherwise the task
+   * ends with `step_misuse`. If the attempt ends first, as before a retry, the promise never settles.
+   */
+  step<Result>(name: string, run: StepFunction<Result>): Promise<Awaited<Result>>
+  /**
+   * Runs up to 1,000 steps together, and resolves to their results when all have ended. A step that fails is retried without the
+   * others. It rejects like the first step in the list that has failed for good. These steps cannot emit, send or save checkpoints.
+   */
+  all<Steps extends readonly NamedStep[] | []>(
+    steps: Steps,
+  ): Promise<{ -readonly [Index in keyof Steps]: ResultOf<Steps[Index]> }>
+  /**
+   * Is a step that runs a handler of the session, also an internal one, and resolves to its reply. The handler takes effect once,
+   * however often the task runs. An AppError of the handler fails the step without a retry.
+   */
+  commit<Reply = any>(name: string, call: string, input?: unknown): Promise<Reply>
+  /**
+   * Resolves to the value that a handler gives to `tx.resolve`, before or during the wait, or to undefined after the timeout of up to
+   * ten years. Nothing checks the value's type. The attempt ends here, and no `finally` runs. When the wait has ended, the task runs
+   * again from its start.
+   */
+  waitFor<Value = unknown>(name: string, options: { timeoutMs: number }): Promise<Value | undefined>
+  /** Is `waitFor` without a value: the task continues after `ms`, or when a handler resolves the name. */
+  sleep(name: string, ms: number): Promise<void>
 }
 
 /** The result of a task, or the error of its last attempt. */

@@ -31,9 +31,9 @@ export interface CallOptions {
 export interface TaskOptions<Result, Done = Tx<any>> {
   /** Applies the outcome to the session, exactly once. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
   done?: (tx: Done, outcome: TaskOutcome<Result>) => unknown
-  /** The default is 5. Even with 1, the task runs again if its app is lost. */
+  /** The default is 5, for each step if the task has steps. Even with 1, the task runs again if its app is lost. */
   attempts?: number
-  /** The time limit of one attempt. The default is ten minutes. */
+  /** The time limit of one attempt, or of one attempt of a step. The default is ten minutes. */
   timeoutMs?: number
   /** The delay before the second attempt, which then grows. The default is one second. */
   backoffMs?: number
@@ -446,7 +446,8 @@ export class SessionType<T extends Types = Types> {
   }
 }
 
-// The members of Tx and TaskContext.
+// The members of Tx and TaskContext, except for those of workflows, such as `steps`. Sessions of release 0.3 may have a
+// collection of such a name, which then hides the member.
 const reservedNames = new Set(
   (
     'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +

@@ -1,4 +1,4 @@
-import { runAttempt, type TaskLink } from './attempt.js'
+import { runAttempt } from './attempt.js'
 import { applyChanges, type State, StateCache, toState } from './cache.js'
 import { Cancellation } from './cancellation.js'
 import { type Clock, realClock } from './clock.js'
@@ -16,12 +16,14 @@ import {
   type NodeMessage,
   type Page,
   type RunMessage,
+  type StepNotes,
   type TaskMessage,
 } from './protocol.js'
 import { LimitError } from './refusals.js'
 import { Rooms } from './rooms.js'
 import { encodeResult, runHandler } from './run.js'
 import type { Logger, ServeOptions } from './serve.js'
+import { TaskRequests } from './task-requests.js'
 import { Ticker } from './ticker.js'
 import { Usage } from './usage.js'
 
@@ -162,15 +164,14 @@ export class Dispatcher {
   async #attempt(message: TaskMessage, cancellation: Cancellation): Promise<void> {
     const { id } = message
     if (message.isolate && !(await this.#announceStart(id, cancellation))) return
-    const link: TaskLink = {
-      report: async (type, value) => void (await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`)),
-      send: async members => void (await this.#ask(id, `{"type":"send","id":${id},${members}}`)),
-      call: (name, input) => this.#ask(id, withMember({ type: 'call', id, name }, 'value', input)),
-      fetch: this.#fetchFor(id, cancellation),
-    }
-    await runAttempt(this.#typeOf(message), message, cancellation, link).then(
-      reply => this.#succeed(message, `{"type":"result","id":${id},"reply":${reply}}`),
-      thrown => this.#fail(message, thrown),
+    const requests = new TaskRequests(cancellation, (type, notes, members) =>
+      this.#ask(id, `${JSON.stringify({ type, id, ...notes }).slice(0, -1)},${members}}`),
+    )
+    const onException = (step: string, thrown: unknown) =>
+      this.#logException(`step ${JSON.stringify(step)} of task`, message, thrown)
+    await runAttempt(this.#typeOf(message), message, cancellation, requests, onException).then(
+      reply => this.#succeed(message, withMember({ type: 'result', id, ...requests.notes }, 'reply', reply)),
+      thrown => this.#fail(message, thrown, requests.notes),
     )
   }
 
@@ -253,14 +254,17 @@ export class Dispatcher {
     return true
   }
 
-  #fail(work: RunMessage | TaskMessage, thrown: unknown): void {
+  #fail(work: RunMessage | TaskMessage, thrown: unknown, notes?: StepNotes): void {
     if (!this.#active.has(work.id)) return
     const kind = work.type === 'task' ? 'task' : work.kind
-    if (!(thrown instanceof AppError)) {
-      this.runtime.log.error(`baton: ${kind} ${work.name} of ${JSON.stringify(work.session)} threw:`, thrown)
-    }
+    this.#logException(kind, work, thrown)
     const error = toFailure(thrown, requestKinds.has(kind))
-    this.#sendResult(work, JSON.stringify({ type: 'result', id: work.id, error }))
+    this.#sendResult(work, JSON.stringify({ type: 'result', id: work.id, error, ...notes }))
+  }
+
+  #logException(kind: string, work: RunMessage | TaskMessage, thrown: unknown): void {
+    if (!(thrown instanceof AppError))
+      this.runtime.log.error(`baton: ${kind} ${work.name} of ${JSON.stringify(work.session)} threw:`, thrown)
   }
 
   // The result of a run also tells the node of the memories that were lost, if it has room for them.

@@ -12,6 +12,7 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
     type: 'hello',
     name: appName,
     version,
+    language: 'typescript',
     process: randomUUID(),
     types: describe(types, (type, name) => {
       checkName('session type', name)

@@ -22,6 +22,8 @@ export type {
   MigrationTx,
   NewSession,
   Recipient,
+  StepContext,
+  StepOutcome,
   TaskContext,
   TaskOutcome,
   TaskProgress,

@@ -5,6 +5,8 @@ import type { StreamEnd } from './streams/types.js'
 
 export const subprotocol = 'baton-app.1'
 export const maxMessageBytes = 8 << 20
+/** A node's reply to `steps` may exceed `maxMessageBytes`, because it has the outcomes of a whole group. */
+export const maxReceivedBytes = 20 << 20
 
 export interface Failure {
   code: string
@@ -109,6 +111,29 @@ export interface TaskMessage extends Work {
   checkpoint?: unknown
   suspect?: boolean
   isolate?: boolean
+  /** The first page of the task's outcomes, by key. A node of 0.3 does not send it. */
+  finished?: Record<string, JournalEntry>
+}
+
+/** The outcome of a step or a wait. A step that has just run has no `order`. */
+export interface JournalEntry {
+  order?: number
+  value?: unknown
+  error?: { code: string; message: string }
+  timeout?: true
+  pending?: true
+}
+
+/** The reply to `steps`, `step`, `commit` and `wait`. `run` has the idempotency keys of the steps that must run. */
+export interface StepsReply {
+  finished: Record<string, JournalEntry>
+  run?: Record<string, string>
+}
+
+/** What an attempt has done since its last message. Its next message has these fields, whatever its type. */
+export interface StepNotes {
+  replayed?: string[]
+  overlap?: [first: string, second: string]
 }
 
 export interface RoomMessage {
@@ -159,6 +184,7 @@ export interface Selection {
   list?: string
   map?: string
   output?: { name: string; key: string }
+  steps?: { name: string; key: string }
   state?: true
   access?: { user: string; since: AccessMark | undefined }
   bytes?: true

@@ -17,6 +17,7 @@ import type {
 } from './context.js'
 import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
+import { checkStepName, readJournal } from './journal.js'
 import { encode, encodeForClients, withMember } from './json.js'
 import { memberOf, recipientId } from './members.js'
 import type { MemoryAccess } from './memory-run.js'
@@ -210,6 +211,13 @@ export class Transaction implements TxMembers<object> {
     return outputOf(this.#channel!, name, options)
   }
 
+  steps(name: string, options?: Keyed): Promise<any> {
+    if (!this.#type.tasks.has(name)) throw new TypeError(`no task "${name}": add it to tasks`)
+    const outcomes = readJournal(this.#channel!, { name, key: keyOf(options) })
+    outcomes.catch(() => {}) // a read that nobody awaits fails the handler, and must not end the process
+    return outcomes
+  }
+
   startTask(name: string, input?: unknown, options?: Keyed): void {
     if (!this.#type.tasks.has(name)) throw new TypeError(`no task "${name}": add it to tasks`)
     const key = keyOf(options)
@@ -224,6 +232,13 @@ export class Transaction implements TxMembers<object> {
     const running = this.#findTask(name, key)
     this.#tasks = this.#tasks?.filter(entry => entry !== running)
     return running !== undefined
+  }
+
+  resolve(task: string, wait: string, value?: unknown, options?: Keyed): void {
+    if (!this.#type.tasks.has(task)) throw new TypeError(`no task "${task}": add it to tasks`)
+    checkStepName(wait)
+    const resolve = withMember({ task, wait }, 'value', encode(value, "the wait's value") ?? 'null')
+    this.#add('tasks', withMember({ key: keyOf(options) }, 'resolve', resolve))
   }
 
   stream(id: string): Stream | undefined {

@@ -101,6 +101,48 @@ const tested = testSession(cart, { state: { paid: true } })
 expectType<number>()(await tested.call('add', { sku: 'tea' }))
 expectType<Item[]>()(tested.state.items)
 
+defineSession({
+  ttlSeconds: 3600,
+  calls: {
+    async approve(tx) {
+      tx.resolve('checkout', 'approval', true, { key: 'a' })
+      // @ts-expect-error: not a task
+      tx.resolve('other', 'approval')
+      const { charge } = await tx.steps<{ charge: string }>('checkout')
+      if (charge?.status === 'ok') expectType<string>()(charge.result)
+      if (charge?.status === 'failed') expectType<string>()(charge.error.code)
+    },
+  },
+  queries: {
+    async progress(view) {
+      // @ts-expect-error: a query cannot resolve
+      view.resolve('checkout', 'approval')
+      // @ts-expect-error: not a task
+      await view.steps('other')
+      return (await view.steps('checkout')).charge?.status
+    },
+  },
+  tasks: {
+    checkout: task(async t => {
+      expectType<string>()(await t.step('charge', async s => s.idempotencyKey))
+      expectType<number>()(await t.step('count', () => 1 + 1))
+      const pair = await t.all([
+        ['mail', async s => s.signal.aborted],
+        ['ship', () => ({ label: '' })],
+      ])
+      expectType<[boolean, { label: string }]>()(pair)
+      expectType<number[]>()(await t.all(['a', 'b'].map(name => [name, async () => name.length])))
+      expectType<number>()(await t.commit<number>('paid', 'approve'))
+      expectType<boolean | undefined>()(await t.waitFor<boolean>('approval', { timeoutMs: 1 }))
+      expectType<void>()(await t.sleep('pause', 1))
+      // @ts-expect-error: a wait needs a timeout
+      await t.waitFor('approval')
+      // @ts-expect-error: a step needs a function
+      await t.step('charge', Promise.resolve(1))
+    }),
+  },
+})
+
 const chat = defineSession({
   ttlSeconds: 3600,
   state: { title: '' },

@@ -22,7 +22,7 @@ for (const { name, messages } of vectors) {
       if (message.type === 'hello') {
         const hello = await peer.receive()
         assert.match(hello.process, /^[0-9a-f-]{36}$/)
-        assert.deepEqual({ ...hello, process: message.process }, message)
+        assert.deepEqual({ ...hello, process: message.process }, { ...message, language: 'typescript' })
       } else if (from === 'app') assert.deepEqual(await peer.receive(), message)
       else
         peer.send(message.type === 'nodes' ? { ...message, nodes: [{ name: message.self, url: node.url }] } : message)

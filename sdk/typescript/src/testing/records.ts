@@ -39,6 +39,12 @@ export interface TestTask {
   attempts: number
   outputs: number
   checkpoint?: unknown
+  /** The name of the wait or the sleep in which the task is. */
+  waitsFor?: string
+  /** The time at which that wait times out. It counts from the start of the cluster. */
+  dueMs?: number
+  /** Why the task is held, if it is. */
+  held?: string
 }
 
 /** What the engine has reported of one session. A session that is opened again has another record. */

@@ -28,7 +28,8 @@ export class TestApp {
 
   /**
    * Lets `ms` of virtual time pass. Alarms, their retries and ticks run at their times, and sessions expire. `advance(0)` runs the
-   * alarms that are due. It rejects if a session keeps the failure of an alarm. No task begins, but a running one may time out.
+   * alarms that are due. It rejects if a session keeps the failure of an alarm. A task whose wait times out continues at that
+   * time, with its steps and further waits. No other task begins, but a running one may time out.
    */
   async advance(ms: number): Promise<void> {
     if (!(ms >= 0 && ms <= 1e12)) throw new RangeError(`cannot advance by ${ms}: give 0 to 1e12 milliseconds`)
@@ -36,8 +37,9 @@ export class TestApp {
   }
 
   /**
-   * Runs tasks and their `done` handlers until no task is left. Calls may run meanwhile. Time stands still during an attempt, and
-   * passes as in `advance` until a retry. It rejects if a session keeps the failure of a `done` handler.
+   * Runs tasks and their `done` handlers until each task has ended, waits or is held. It tries a held task once more. Calls may run
+   * meanwhile. Time stands still during an attempt, and passes as in `advance` until a retry, but not for a wait. It rejects if a
+   * session keeps the failure of a `done` handler.
    */
   runTasks(): Promise<void> {
     return this.#driver.request({ op: 'run_tasks' })
@@ -115,7 +117,10 @@ export class TestSession<T extends SessionType> extends TestApp {
 
   /** The tasks that have been started, and have not ended. */
   get tasks(): TestTask[] {
-    return structuredClone(this.#record.stored.tasks)
+    return structuredClone(this.#record.stored.tasks).map(({ waits_for, due_us, ...task }) => ({
+      ...task,
+      ...(waits_for && { waitsFor: waits_for, dueMs: due_us! / 1000 }),
+    }))
   }
 
   /** The number of failed alarms, `done` handlers and returned messages that the session keeps for an operator. */

@@ -1,0 +1,45 @@
+// A task's journal has the outcomes of its steps and waits. Each key is a name with a prefix.
+import type { Channel } from './collections.js'
+import type { StepOutcome } from './context.js'
+import type { JournalEntry, Page } from './protocol.js'
+import { InvalidValueError } from './refusals.js'
+
+export const stepPrefix = 'step:'
+export const waitPrefix = 'wait:'
+
+/** Throws unless a name would reach the node as it is. The node checks its length. */
+export function checkStepName(name: string): void {
+  if (typeof name !== 'string' || /\p{Surrogate}/u.test(name))
+    throw new InvalidValueError("the name of a step or a wait is a string of valid Unicode, such as 'charge'")
+}
+
+export function keyOfName(prefix: typeof stepPrefix | typeof waitPrefix, name: string): string {
+  checkStepName(name)
+  return prefix + name
+}
+
+/** Resolves to the outcomes of a task by name, in the order in which they were first recorded. */
+export async function readJournal(
+  channel: Channel,
+  task: { name: string; key: string },
+): Promise<Record<string, StepOutcome>> {
+  const entries = new Map<string, JournalEntry>()
+  let page: Page | undefined
+  do {
+    page = await channel.read({ steps: task, after: page?.items!.at(-1)!.key, limit: 1000 }, page => page)
+    for (const { key, value } of page.items ?? []) {
+      // The steps come first. A handler may have resolved the name of a step, which has no effect.
+      const name = key!.slice(key!.indexOf(':') + 1)
+      if (!entries.has(name)) entries.set(name, value as JournalEntry)
+    }
+  } while (page.more)
+  const ordered = [...entries].sort(([, a], [, b]) => a.order! - b.order!)
+  return Object.fromEntries(ordered.map(([name, entry]) => [name, toOutcome(entry)]))
+}
+
+function toOutcome({ value, error, timeout, pending }: JournalEntry): StepOutcome {
+  if (error) return { status: 'failed', error }
+  if (timeout) return { status: 'timed_out' }
+  if (pending) return { status: 'pending' }
+  return { status: 'ok', result: value }
+}

@@ -1,0 +1,228 @@
+// The app's half of steps and waits: it asks the node, runs a step's function, and reports. The node has the rules; see
+// "Steps" in docs/reference/app-protocol.md.
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { Cancellation } from './cancellation.js'
+import type { NamedStep, StepFunction } from './context.js'
+import { AppError, toFailure } from './errors.js'
+import { keyOfName, stepPrefix, waitPrefix } from './journal.js'
+import type { JournalEntry, StepsReply, TaskMessage } from './protocol.js'
+import { InvalidValueError, isRefusal } from './refusals.js'
+import { runHasEnded } from './strays.js'
+import { encodeValue, type TaskRequests } from './task-requests.js'
+
+/**
+ * The steps and waits of one attempt. Once the attempt is over, the promises that it has given to the task never settle, so
+ * no `catch` can take a wait or a retry for a failure. Nothing refers to the task's function then, and it becomes garbage.
+ */
+export class Workflow {
+  /** The number of the attempt and its checkpoint, as the present step sees them. */
+  attempt: number
+  resume: unknown
+
+  /** The outcomes that the node has sent, by key. Each is used once, so a repeated name reaches the node. */
+  readonly #outcomes: Map<string, JournalEntry>
+  readonly #nodeHasSteps: boolean
+  #usesSteps: boolean
+  /** The first key of the step, group or wait that has not ended. */
+  #present: string | undefined
+  #hasOverlap = false
+
+  /** `onException` gets what the function of a step has thrown. */
+  constructor(
+    task: TaskMessage,
+    private readonly requests: TaskRequests,
+    private readonly cancellation: Cancellation,
+    private readonly onException: (step: string, thrown: unknown) => void,
+  ) {
+    this.attempt = task.attempt
+    this.resume = task.checkpoint
+    this.#outcomes = new Map(Object.entries(task.finished ?? {}))
+    this.#nodeHasSteps = task.finished !== undefined
+    this.#usesSteps = this.#outcomes.size > 0
+  }
+
+  step(name: string, run: StepFunction): Promise<any> {
+    return this.#runSteps([[name, run]], ([outcome]) => resultOf(outcome!))
+  }
+
+  all(steps: readonly NamedStep[]): Promise<any> {
+    if (!Array.isArray(steps) || steps.some(step => !Array.isArray(step)))
+      throw new InvalidValueError("all needs pairs of a name and a function: t.all([['a', a], ['b', b]])")
+    return steps.length === 0 ? Promise.resolve([]) : this.#runSteps(steps, outcomes => outcomes.map(resultOf))
+  }
+
+  /** `call` is JSON text: the members `name` and `value` of the message. */
+  commit(name: string, call: string): Promise<any> {
+    const key = keyOfName(stepPrefix, name)
+    return this.#request(
+      [key],
+      () => this.#askAfterTurn('commit', `"step":${JSON.stringify(key)},${call}`),
+      ([outcome]) => resultOf(outcome!),
+    )
+  }
+
+  waitFor(name: string, timeoutMs: number): Promise<any> {
+    if (!Number.isFinite(timeoutMs))
+      throw new InvalidValueError(
+        `the wait "${name}" needs a timeout in milliseconds, not ${timeoutMs}: t.waitFor(name, { timeoutMs })`,
+      )
+    return this.#wait(name, timeoutMs, outcome => (outcome.timeout ? undefined : (outcome.value ?? null)))
+  }
+
+  sleep(name: string, ms: number): Promise<void> {
+    if (!Number.isFinite(ms))
+      throw new InvalidValueError(`the sleep "${name}" needs a number of milliseconds, not ${ms}: t.sleep(name, ms)`)
+    return this.#wait(name, ms, () => {})
+  }
+
+  /**
+   * Returns the promise that the task gets for a read, a call or an output. Within a step, and in a task without steps, it rejects
+   * when the attempt is over, so that the code stops.
+   */
+  guard<T>(request: Promise<T>): Promise<T> {
+    return this.#usesSteps && this.#present === undefined ? this.#unlessOver(request) : request
+  }
+
+  /** Is called when the task's function has returned or thrown. */
+  end(): void {
+    if (this.#present !== undefined) this.#noteOverlap('')
+  }
+
+  get #isOver(): boolean {
+    return this.#hasOverlap || this.cancellation.cancelled
+  }
+
+  #checkNotOver(): void {
+    if (this.#isOver) throw new Error('the attempt is over') // the task does not get this error
+  }
+
+  #wait<T>(name: string, timeoutMs: number, convert: (outcome: JournalEntry) => T): Promise<T> {
+    const key = keyOfName(waitPrefix, name)
+    return this.#request(
+      [key],
+      () => this.#askAfterTurn('wait', `"step":${JSON.stringify(key)},"timeout_ms":${timeoutMs}`),
+      ([outcome]) => convert(outcome!),
+    )
+  }
+
+  #runSteps<T>(steps: readonly NamedStep[], convert: (outcomes: JournalEntry[]) => T): Promise<T> {
+    const functions = steps.map(([name, run]) => {
+      if (typeof run !== 'function')
+        throw new InvalidValueError(`the step "${name}" needs a function: write () => work(), not work()`)
+      return [keyOfName(stepPrefix, name), run] as const
+    })
+    const keys = functions.map(([key]) => key)
+    const begin = async () => {
+      const { run: idempotencyKeys = {} } = await this.#ask('steps', `"steps":${JSON.stringify(keys)}`)
+      this.#checkNotOver()
+      const unfinished = functions.filter(([key]) => key in idempotencyKeys)
+      await Promise.all(unfinished.map(([key, run]) => this.#runFunction(key, run, idempotencyKeys[key]!)))
+    }
+    return this.#request(keys, begin, convert)
+  }
+
+  /** Runs the function of a step, and reports how it has ended. */
+  async #runFunction(key: string, run: StepFunction, idempotencyKey: string): Promise<void> {
+    let members = `"step":${JSON.stringify(key)}`
+    try {
+      const result = await run({ idempotencyKey, signal: this.cancellation.signal })
+      if (result !== undefined) members += `,"reply":${encodeResult(key, result)}`
+    } catch (thrown) {
+      this.#checkNotOver()
+      this.onException(key.slice(stepPrefix.length), thrown)
+      members += `,"error":${JSON.stringify(toFailure(thrown))}`
+    }
+    await this.#ask('step', members)
+  }
+
+  /** Resolves to `convert` of the outcomes of the keys. `obtain` gets the outcomes from the node, if any is missing. */
+  #request<T>(keys: string[], obtain: () => Promise<unknown>, convert: (outcomes: JournalEntry[]) => T): Promise<T> {
+    if (!this.#nodeHasSteps)
+      throw new AppError('upgrade_not_final', 'this node does not know steps: upgrade all nodes before you use them', {
+        permanent: true,
+      })
+    this.#usesSteps = true
+    if (this.#present !== undefined) {
+      this.#reportOverlap(keys[0]!)
+      return new Promise(() => {})
+    }
+    this.#present = keys[0]
+    const obtained = keys.every(key => this.#outcomes.has(key)) ? this.#replay(keys) : obtain()
+    return this.#unlessOver(obtained.then(() => convert(this.#takeOutcomes(keys))))
+  }
+
+  async #replay(keys: string[]): Promise<void> {
+    await nextTurn() // a request that races with this one begins meanwhile
+    await this.requests.inTurn('a step', () => {
+      this.#checkNotOver()
+      ;(this.requests.notes.replayed ??= []).push(...keys)
+    })
+  }
+
+  /** Ends the present request. */
+  #takeOutcomes(keys: string[]): JournalEntry[] {
+    this.#checkNotOver()
+    const outcomes = keys.map(key => this.#outcomes.get(key)!)
+    for (const key of keys) this.#outcomes.delete(key)
+    this.#present = undefined
+    // Only a step that has run in this attempt has no order.
+    if (outcomes.some(outcome => outcome.order === undefined)) {
+      this.attempt = 1
+      this.resume = undefined
+    }
+    return outcomes
+  }
+
+  async #askAfterTurn(type: string, members: string): Promise<void> {
+    await nextTurn() // as in #replay
+    await this.#ask(type, members)
+  }
+
+  async #ask(type: string, members: string): Promise<StepsReply> {
+    const reply: StepsReply = await this.requests.inTurn('a step', () => {
+      this.#checkNotOver()
+      return this.requests.ask(type, members)
+    })
+    for (const [key, outcome] of Object.entries(reply.finished)) this.#outcomes.set(key, outcome)
+    return reply
+  }
+
+  // The node responds to the overlap with `cancel`, whatever message has it.
+  #reportOverlap(second: string): void {
+    if (this.#noteOverlap(second)) void this.requests.inTurn('a step', () => this.requests.ask('steps', '"steps":[]'))
+  }
+
+  /** Returns false if the attempt was over before. */
+  #noteOverlap(second: string): boolean {
+    if (this.#isOver) return false
+    this.#hasOverlap = true
+    this.requests.notes.overlap = [this.#present!, second]
+    return true
+  }
+
+  /** Returns a promise that settles like `promise`, or never if the attempt is over by then. */
+  #unlessOver<T>(promise: Promise<T>): Promise<T> {
+    const guarded = new Promise<T>((resolve, reject) =>
+      promise.then(
+        value => this.#isOver || resolve(value),
+        error => this.#isOver || reject(error),
+      ),
+    )
+    guarded.catch(() => {}) // the task may not await it
+    return guarded
+  }
+}
+
+function encodeResult(key: string, result: unknown): string {
+  try {
+    return encodeValue(result, `the result of the step "${key.slice(stepPrefix.length)}"`)
+  } catch (cause) {
+    throw isRefusal(cause) ? new AppError(cause.code, cause.message, { cause }) : cause
+  }
+}
+
+/** Returns the result of a step, or throws its error. That is permanent, because the step has used its attempts. */
+function resultOf({ value, error }: JournalEntry): unknown {
+  if (error) throw runHasEnded(new AppError(error.code, error.message, { permanent: true }))
+  return value
+}
