@@ -24,6 +24,11 @@ var ErrNoSDK = errors.New("the TypeScript SDK is not installed: install Node.js 
 // Bundle builds app.ts with the SDK of the source tree at source, and returns the script, which lies in dir. The tools
 // and dependencies are those of the repository at root.
 func Bundle(ctx context.Context, root, source, dir string) (script string, err error) {
+	return BundleFile(ctx, "test/bench/counter/app.ts", root, source, dir)
+}
+
+// BundleFile is Bundle for another app that has the session type Type. file is its path in the repository.
+func BundleFile(ctx context.Context, file, root, source, dir string) (script string, err error) {
 	modules := filepath.Join(root, "sdk/typescript/node_modules")
 	esbuild := filepath.Join(modules, ".bin/esbuild")
 	if _, err := os.Stat(esbuild); err != nil {
@@ -36,7 +41,7 @@ func Bundle(ctx context.Context, root, source, dir string) (script string, err e
 	bundle := exec.CommandContext(
 		ctx,
 		esbuild,
-		filepath.Join(root, "test/bench/counter/app.ts"),
+		filepath.Join(root, file),
 		"--bundle",
 		"--platform=node",
 		"--format=esm",

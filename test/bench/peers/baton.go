@@ -9,8 +9,9 @@ import (
 	"github.com/baton-cluster/baton/test/bench/nodes"
 )
 
-// batonSystem is three `baton start` nodes with their default timing, and the counter's app.
+// batonSystem is three `baton start` nodes with their default timing, and an app.
 type batonSystem struct {
+	file    string // of the app, in the repository
 	cluster *nodes.Cluster
 	app     *counter.App
 }
@@ -20,7 +21,7 @@ func (b *batonSystem) start(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	script, err := counter.Bundle(ctx, root, root, dir)
+	script, err := counter.BundleFile(ctx, b.file, root, root, dir)
 	if err != nil {
 		return err
 	}

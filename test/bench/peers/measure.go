@@ -18,19 +18,12 @@ const (
 	faultMargin = time.Second
 )
 
-// measure starts s, and runs the selected parts. The kill is last, because the node stays down.
-func measure(ctx context.Context, o harness.Options, s system, dir string) (figures harness.Figures, err error) {
-	if err := s.start(ctx, dir); err != nil {
-		return nil, err
-	}
+// measure runs the selected parts on the counter. The kill is last, because the node stays down.
+func measure(ctx context.Context, o harness.Options, s system) (figures harness.Figures, err error) {
 	if err := counter.AwaitEndpoints(ctx, s.endpoints()); err != nil {
 		return nil, err
 	}
-	var keys []string
-	for i := range *keyCount {
-		keys = append(keys, strconv.Itoa(i))
-	}
-	callers := counter.NewCallers(s.endpoints(), keys)
+	callers := counter.NewCallers(s.endpoints(), listKeys())
 	defer callers.Close()
 	if slices.Contains(*parts, "speed") {
 		figures, err = o.Measure(ctx, callers.Load(0), withTotal(s.meters()), harness.ClientMeter())
@@ -60,6 +53,14 @@ func measure(ctx context.Context, o harness.Options, s system, dir string) (figu
 	return append(figures,
 		harness.Figure{Name: "calls", Value: float64(callers.Calls.Load())},
 		harness.Figure{Name: "retries", Value: float64(callers.Retries.Load())}), nil
+}
+
+// listKeys returns a key for each caller.
+func listKeys() (keys []string) {
+	for i := range *keyCount {
+		keys = append(keys, strconv.Itoa(i))
+	}
+	return keys
 }
 
 // withTotal returns a meter that has the figures of all meters, and their sum.
