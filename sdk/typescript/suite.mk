@@ -13,7 +13,7 @@ test-sdk: build ## the TypeScript SDK and its examples, also from its package ag
 	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
 
 .PHONY: test-sdk-slow
-test-sdk-slow: ## make test-sdk, with the scenarios of the test kits on real nodes, random conversations, and long random histories
+test-sdk-slow: ## make test-sdk, with the scenarios of the test kits on real nodes, workflows through kills, random conversations, and long random histories
 	BATON_SLOW=1 $(MAKE) test-sdk
 
 .PHONY: test-sdk-streams

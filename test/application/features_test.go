@@ -78,6 +78,9 @@ var features = []feature{
 	},
 	{"read what a task has emitted", "TypedTask.Output", "tx.output task.output", "tx.output t.output"},
 	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call", "t.call"},
+	{"run the steps of a [workflow](../guides/workflows.md)", "server.Step server.All server.Commit", "task.step task.all task.commit", ""},
+	{"let a workflow wait, and end its wait", "server.WaitFor server.Sleep TypedTask.Resolve", "task.waitFor task.sleep tx.resolve", ""},
+	{"read the outcomes of a workflow's steps", "TypedTask.Steps", "tx.steps", ""},
 	{
 		"handle streams",
 		"server.HandleStream server.FindStream server.OpenStreams server.TaskStream",
@@ -105,6 +108,8 @@ func goAPI() map[string]bool {
 		"HandleLiveState": server.HandleLiveState[int],
 		"HandleStream":    server.HandleStream[int, int, int], "FindStream": server.FindStream[int, int, int],
 		"OpenStreams": server.OpenStreams[int, int, int], "TaskStream": server.TaskStream[int, int, int],
+		"Step": server.Step[int], "All": server.All, "Commit": server.Commit[int, int],
+		"WaitFor": server.WaitFor[int], "Sleep": server.Sleep,
 	} {
 		api["server."+name] = true
 	}

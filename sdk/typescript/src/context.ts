@@ -32,18 +32,17 @@ export interface StepContext {
 export type StepFunction<Result = unknown> = (step: StepContext) => Result
 export type NamedStep = readonly [name: string, run: StepFunction]
 
-/** What a task has recorded about a step or a wait. */
-export type StepOutcome<Result = any> =
-  /** The step has a result, or the wait a value. */
-  | { readonly status: 'ok'; readonly result: Result; readonly error?: undefined }
-  /** The step has failed for good. */
-  | {
-      readonly status: 'failed'
-      readonly result?: undefined
-      readonly error: { readonly code: string; readonly message: string }
-    }
-  /** `timed_out` is for a wait or a sleep whose time has passed. `pending` is for the present wait, and for a step that will be retried. */
-  | { readonly status: 'timed_out' | 'pending'; readonly result?: undefined; readonly error?: undefined }
+/** What a task has recorded about a step or a wait. `ok` is true if the step has a result, or the wait a value. */
+export type StepOutcome<Value = any> = (
+  { readonly ok: true; readonly value: Value } | { readonly ok: false; readonly value?: undefined }
+) & {
+  /** The last error of a step that has failed for good. */
+  readonly error?: { readonly code: string; readonly message: string }
+  /** Is set for a wait or a sleep whose time has passed. */
+  readonly timedOut?: true
+  /** Is set for the wait in which the task is, and for a step that will be tried again. */
+  readonly pending?: true
+}
 
 /** A user of a session with all its tabs, or one anonymous tab. */
 export interface Member {

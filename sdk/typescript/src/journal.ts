@@ -38,8 +38,8 @@ export async function readJournal(
 }
 
 function toOutcome({ value, error, timeout, pending }: JournalEntry): StepOutcome {
-  if (error) return { status: 'failed', error }
-  if (timeout) return { status: 'timed_out' }
-  if (pending) return { status: 'pending' }
-  return { status: 'ok', result: value }
+  if (error) return { ok: false, error }
+  if (timeout) return { ok: false, timedOut: true }
+  if (pending) return { ok: false, pending: true }
+  return { ok: true, value }
 }

@@ -1,89 +1,23 @@
 // Streams between pages and the handlers of streams-app.js, on real nodes. BATON_BIN replaces bin/baton.
 // If BATON_PYTHON names an interpreter, the handlers are those of sdk/python/tests/streams_app.py, which has no memory.
 import assert from 'node:assert/strict'
-import { execFile, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { createInterface } from 'node:readline'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
-import { promisify } from 'node:util'
-import { backEnd } from 'baton-sdk/backend'
-import { connect } from 'baton-sdk/client'
 import { WebSocket } from 'ws'
+import { DevCluster, faults, pathOf, timeoutMs, until } from './dev-cluster.js'
 
 globalThis.WebSocket = WebSocket
 
-const pathOf = name => fileURLToPath(new URL(name, import.meta.url))
-const bin = process.env.BATON_BIN ?? pathOf('../../../bin/baton')
 const python = process.env.BATON_PYTHON
 const app = python ? [python, pathOf('../../python/tests/streams_app.py')] : [process.execPath, 'streams-app.js']
-/** Bounds a hang. The longest wait is for a client's minute of absence. */
-const timeoutMs = 120_000
 
-async function until(what, condition) {
-  for (const deadline = Date.now() + timeoutMs; ; await sleep(100)) {
-    const result = await condition()
-    if (result) return result
-    assert.ok(Date.now() < deadline, `timed out: ${what}`)
-  }
-}
-
-/** The nodes and the app of `baton dev`. */
-class Cluster {
-  #clients = []
-
-  static async start(t, ...flags) {
-    const cluster = new Cluster()
-    const command = ['dev', '--json', '--port', '0', ...flags, '--', ...app]
-    const child = spawn(bin, command, { cwd: pathOf('.'), stdio: ['ignore', 'pipe', 'ignore'] })
-    const exited = once(child, 'close')
-    t.after(async () => {
-      await Promise.allSettled(cluster.#clients.map(client => client.logOut()))
-      child.kill()
-      await exited
-    })
-    const [line] = await Promise.race([
-      once(createInterface(child.stdout), 'line'),
-      exited.then(() => assert.fail('baton dev has exited')),
-    ])
-    cluster.dev = JSON.parse(line)
-    await cluster.awaitApps()
-    return cluster
-  }
-
-  client(user = 'ada') {
-    const client = connect({ nodes: this.dev.urls, credentials: user, timeoutMs })
-    this.#clients.push(client)
-    return client
-  }
-
-  page(id, user) {
-    return this.client(user).session(id, { open: true })
-  }
-
-  state(id) {
-    return backEnd({ nodes: this.dev.urls, token: 'dev', timeoutMs }).session(id).query('state')
-  }
-
+class Cluster extends DevCluster {
   /** Returns what the close hooks of a session have recorded, once there are so many. */
   async ends(id, count = 1) {
     await until(`${count} streams of ${id} close`, async () => (await this.state(id)).ends.length >= count)
     return (await this.state(id)).ends
-  }
-
-  async baton(...args) {
-    const flags = ['--addr', this.dev.nodes.map(node => node.mgmt_addr).join(), '--pki', this.dev.pki]
-    return (await promisify(execFile)(bin, [...args, ...flags])).stdout
-  }
-
-  async press(button) {
-    const response = await fetch(this.dev.page + button, { method: 'POST' })
-    assert.ok(response.ok, await response.text())
-  }
-
-  async ownerOf(id) {
-    return /"owner": *"(\w+)"/.exec(await this.baton('session', 'show', id, '--json'))[1]
   }
 
   /** Opens sessions until one is in the cell, and returns its id. */
@@ -95,33 +29,6 @@ class Cluster {
       if (this.dev.nodes.some(node => node.name === owner && node.cell === cell)) return id
     }
   }
-
-  awaitApps() {
-    return until('each node has the app', async () => {
-      const { nodes } = await (await fetch(`${this.dev.page}/cluster`)).json()
-      return nodes.length === this.dev.nodes.length && nodes.every(node => node.apps > 0)
-    })
-  }
-}
-
-const faults = {
-  async move(cluster, id) {
-    await cluster.baton('migrate', id, '--to', (await cluster.ownerOf(id)) === 'n1' ? 'n2' : 'n1')
-  },
-  async drain(cluster, id) {
-    const owner = await cluster.ownerOf(id)
-    await cluster.baton('drain', owner)
-    await cluster.baton('undrain', owner)
-  },
-  deploy: cluster => cluster.press('/app/deploy'),
-  'kill of the app': cluster => cluster.press('/app/kill'),
-  async 'kill of the owner'(cluster, id) {
-    const owner = await cluster.ownerOf(id)
-    await cluster.press(`/nodes/${owner}/kill?stay`)
-    await cluster.state(id)
-    await cluster.press(`/nodes/${owner}/restart`)
-    await cluster.awaitApps()
-  },
 }
 
 async function readAll(stream) {
@@ -348,13 +255,13 @@ const scenariosWithMemory = {
 
 describe('streams', { timeout: 10 * timeoutMs }, () => {
   test('without faults', { concurrency: true }, async t => {
-    const cluster = await Cluster.start(t)
+    const cluster = await Cluster.start(t, app)
     const chosen = python ? scenarios : { ...scenarios, ...scenariosWithMemory }
     await Promise.all(Object.entries(chosen).map(([name, run], i) => t.test(name, () => run(cluster, `talk:${i}`))))
   })
 
   test('through faults', async t => {
-    const cluster = await Cluster.start(t)
+    const cluster = await Cluster.start(t, app)
 
     await t.test('each message counts once, and a task goes on from its checkpoint', async () => {
       const conversation = new Conversation(cluster, 'talk:faults')
@@ -385,7 +292,7 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
   })
 
   test('through a handoff between cells', async t => {
-    const cluster = await Cluster.start(t, '--cells', '2')
+    const cluster = await Cluster.start(t, app, '--cells', '2')
     const conversation = new Conversation(cluster, await cluster.openIn('c1'))
     await conversation.awaitProgress('the start')
     await cluster.baton('cells', 'remove', 'c1')

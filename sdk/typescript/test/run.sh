@@ -10,6 +10,7 @@ npm run --silent minify | cmp -s - ../../internal/gateway/web/jsclient/baton.mjs
 npm test
 node --test --test-reporter=spec test/e2e.js
 [ -z "$BATON_SLOW" ] || node --test --test-reporter=spec test/e2e-scenarios.js
+[ -z "$BATON_SLOW" ] || node --test --test-reporter=spec test/e2e-workflows.js
 node --test --test-reporter=spec test/e2e-memory.js
 node --test --test-reporter=spec test/page-histories.js
 [ -z "$BATON_SLOW" ] || node --test --test-reporter=spec test/ai-differential.js

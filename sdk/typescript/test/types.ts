@@ -109,8 +109,8 @@ defineSession({
       // @ts-expect-error: not a task
       tx.resolve('other', 'approval')
       const { charge } = await tx.steps<{ charge: string }>('checkout')
-      if (charge?.status === 'ok') expectType<string>()(charge.result)
-      if (charge?.status === 'failed') expectType<string>()(charge.error.code)
+      if (charge?.ok) expectType<string>()(charge.value)
+      if (charge?.error) expectType<string>()(charge.error.code)
     },
   },
   queries: {
@@ -119,7 +119,7 @@ defineSession({
       view.resolve('checkout', 'approval')
       // @ts-expect-error: not a task
       await view.steps('other')
-      return (await view.steps('checkout')).charge?.status
+      return (await view.steps('checkout')).charge?.ok
     },
   },
   tasks: {

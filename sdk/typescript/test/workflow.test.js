@@ -13,8 +13,10 @@ import { connectApp, gate } from './peer.js'
 const dayMs = 86_400_000
 const day = { timeoutMs: dayMs }
 
+const statusOf = step => ['ok', 'error', 'timedOut', 'pending'].find(field => step[field])
+
 /** Returns a session type with the task `flow`. Its state has what `done` has got. */
-function typeWith(flow, options, more) {
+function typeWith(flow, options) {
   return defineSession({
     ttlSeconds: 'never',
     state: { count: 0, ends: [], steps: {} },
@@ -36,7 +38,7 @@ function typeWith(flow, options, more) {
     },
     queries: {
       steps: view => view.steps('flow'),
-      statuses: async view => Object.values(await view.steps('flow')).map(step => step.status),
+      statuses: async view => Object.values(await view.steps('flow')).map(statusOf),
     },
     tasks: {
       flow: task(flow, {
@@ -47,13 +49,12 @@ function typeWith(flow, options, more) {
         },
       }),
     },
-    ...more,
   })
 }
 
 /** Starts the task in a new cluster. `sent` lists the messages of its attempts. */
-async function start(t, flow, options, more) {
-  const driver = new Driver({ s: typeWith(flow, options, more) }, false)
+async function start(t, flow, options) {
+  const driver = new Driver({ s: typeWith(flow, options) }, false)
   const sent = []
   driver.filter = text => {
     const message = JSON.parse(text)
@@ -64,7 +65,7 @@ async function start(t, flow, options, more) {
   t.after(() => cluster.stop())
   const session = cluster.open('s:1')
   await session.call('start')
-  return { session, sent, deploy: flow => cluster.deploy({ s: typeWith(flow, options, more) }) }
+  return { session, sent, deploy: flow => cluster.deploy({ s: typeWith(flow, options) }) }
 }
 
 /** Runs a task that does not wait, and resolves to its result or its error. */
@@ -98,9 +99,9 @@ test('a workflow runs each step and each commit once', async t => {
     { name: 'flow', key: '', attempts: 0, outputs: 0, waitsFor: 'approval', dueMs: dayMs },
   ])
   assert.deepEqual(Object.entries(await session.query('steps')), [
-    ['charge', { status: 'ok', result: { id: 'r-1' } }],
-    ['paid', { status: 'ok', result: 5 }],
-    ['approval', { status: 'pending' }],
+    ['charge', { ok: true, value: { id: 'r-1' } }],
+    ['paid', { ok: true, value: 5 }],
+    ['approval', { ok: false, pending: true }],
   ])
   await session.call('answer', ['approval', false])
   await session.runTasks()
@@ -130,7 +131,7 @@ test('each sender of an answer is told what the task sees', async t => {
   await session.runTasks()
   await session.advance(dayMs)
   await isRefused('late', 'too late')
-  assert.deepEqual(await session.query('statuses'), ['ok', 'ok', 'timed_out', 'pending'])
+  assert.deepEqual(await session.query('statuses'), ['ok', 'ok', 'timedOut', 'pending'])
   await session.call('answer', ['pause'])
   await session.runTasks()
   assert.deepEqual(session.state.ends, [['first', 'null', 'undefined']])
@@ -147,7 +148,10 @@ test('misuse ends the task in its first run, and shows the right code', async t 
     [/runs alone/, t => t.step('a', () => t.sleep('b', 1))],
     [/returned before the step "a"/, t => void t.step('a', never)],
     [/returned before the wait "a"/, t => void t.sleep('a', 1).then(never)],
-    [/returned before the step "a"/, t => new Promise(resolve => t.step('a', s => (resolve(), once(s.signal, 'abort'))))],
+    [
+      /returned before the step "a"/,
+      t => new Promise(resolve => t.step('a', s => (resolve(), once(s.signal, 'abort')))),
+    ],
     [/"a" twice/, t => t.step('a', () => {}).then(() => t.step('a', never))],
     [/"a" twice/, t => t.all(['a', 'a'].map(name => [name, never]))],
     [/reads the session outside a step/, t => t.state().then(() => t.step('a', never))],
@@ -239,7 +243,7 @@ test("a step's error is the same in the first run and in a replay", async t => {
     ['handler_error', 'declined', 'bad_payload', 'bad_payload', 'value_too_large', 'sold_out'],
   )
   assert.match(seen[0][2].message, /^the result of the step "date" is not JSON: at \.at it contains a Date/)
-  assert.deepEqual(session.state.steps.coded, { status: 'failed', error: { code: 'declined', message: 'no funds' } })
+  assert.deepEqual(session.state.steps.coded, { ok: false, error: { code: 'declined', message: 'no funds' } })
   assert.equal(session.state.count, 0)
 })
 
@@ -287,6 +291,7 @@ test('an attempt that is over runs no catch and no finally, aborts its signal, a
     signals.map(signal => signal.aborted),
     [true, true],
   )
+  await nextTurn() // the cancellation has come with the end of runTasks
   setFlagsFromString('--expose-gc')
   runInNewContext('gc')()
   assert.deepEqual(
@@ -354,10 +359,10 @@ test('one handler cancels, starts and resolves a task, whose journal is then fre
   ])
   await session.runTasks()
   assert.deepEqual(await session.call('restart', 'yes'), {
-    charge: { status: 'ok', result: 1 },
-    approval: { status: 'pending' },
+    charge: { ok: true, value: 1 },
+    approval: { ok: false, pending: true },
   })
-  assert.deepEqual(await session.query('steps'), { approval: { status: 'ok', result: 'yes' } })
+  assert.deepEqual(await session.query('steps'), { approval: { ok: true, value: 'yes' } })
   await session.runTasks()
   assert.deepEqual(session.state.ends, [[2, 'yes']])
   assert.notEqual(keys[0], keys[1])
@@ -432,10 +437,7 @@ test('the time limit applies to each step', async t => {
   )
   await session.runTasks()
   assert.deepEqual(session.state.ends, ['task_lost'])
-  assert.deepEqual(
-    Object.values(session.state.steps).map(step => step.status),
-    ['ok', 'ok', 'ok', 'failed'],
-  )
+  assert.deepEqual(Object.values(session.state.steps).map(statusOf), ['ok', 'ok', 'ok', 'error'])
 })
 
 test('one advance runs thirty daily sleeps, but begins no other task', async t => {
@@ -462,7 +464,7 @@ test('an advance retries the step after a wait', async t => {
   })
   await session.runTasks()
   await session.advance(1000)
-  assert.deepEqual(await session.query('statuses'), ['timed_out', 'pending'])
+  assert.deepEqual(await session.query('statuses'), ['timedOut', 'pending'])
   await session.advance(60_000)
   assert.deepEqual(session.state.ends, [3])
 })

@@ -15,7 +15,17 @@ export interface ErrorBody {
 export interface Stored {
   state: Record<string, unknown>
   alarms: { name: string; key: string; due_us: number; every_us: number; input?: unknown }[]
-  tasks: { name: string; key: string; input?: unknown; attempts: number; outputs: number; checkpoint?: unknown; waits_for?: string; due_us?: number; held?: string }[]
+  tasks: {
+    name: string
+    key: string
+    input?: unknown
+    attempts: number
+    outputs: number
+    checkpoint?: unknown
+    waits_for?: string
+    due_us?: number
+    held?: string
+  }[]
   members: string[]
   kept_failures: number
 }
