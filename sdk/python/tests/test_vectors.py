@@ -222,7 +222,7 @@ async def test_vector(messages):
                 await app.connected()
                 leaving = asyncio.create_task(app.__aexit__())
             if message["type"] == "hello":
-                assert {**await peer.receive(), "process": message["process"]} == message
+                assert {**await peer.receive(), "process": message["process"]} == {**message, "language": "python"}
             elif sender == "app":
                 assert await peer.receive() == message
             else:

@@ -36,6 +36,7 @@ from ._protocol import AppError, Caller, Member, PermanentError
 from ._pushes import Gap, Push
 from ._session_type import NoState, Permission, SessionType, StreamType
 from ._streams import Stream, StreamEnd, TaskStream
+from ._workflow import Step, StepOutcome
 
 __all__ = [
     "AccessError",
@@ -83,6 +84,8 @@ __all__ = [
     "SessionExistsError",
     "SessionType",
     "Snapshot",
+    "Step",
+    "StepOutcome",
     "Stream",
     "StreamEnd",
     "StreamType",

@@ -24,7 +24,14 @@ def encode_hello(types: Sequence[SessionType[Any]], name: str, version: str) -> 
     """Returns the first message of an app that starts now. Its process has a new id, because a server may fork its workers."""
     entries = {t.name: t._definition.describe() for t in types}
     return encode_plain(
-        {"type": "hello", "name": name, "version": version, "process": str(uuid.uuid4()), "types": entries}
+        {
+            "type": "hello",
+            "name": name,
+            "version": version,
+            "language": "python",
+            "process": str(uuid.uuid4()),
+            "types": entries,
+        }
     )
 
 

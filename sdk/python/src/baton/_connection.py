@@ -18,7 +18,7 @@ from websockets.typing import Subprotocol
 from websockets.uri import parse_uri
 
 from ._dispatcher import Dispatcher, Runtime
-from ._protocol import MESSAGE_BYTES_MAX, SUBPROTOCOL, Message
+from ._protocol import NODE_MESSAGE_BYTES_MAX, SUBPROTOCOL, Message
 
 _HANDSHAKE_SECONDS = 3
 _SILENT_SECONDS_MAX = 10
@@ -41,7 +41,9 @@ class Connection(asyncio.Protocol):
         self._uri = parse_uri(f"ws{url.removeprefix('http')}/v1/apps")
         self._token, self._hello, self._on_nodes = token, hello, on_nodes
         self._loop = asyncio.get_running_loop()
-        self._websocket = ClientProtocol(self._uri, subprotocols=[Subprotocol(SUBPROTOCOL)], max_size=MESSAGE_BYTES_MAX)
+        self._websocket = ClientProtocol(
+            self._uri, subprotocols=[Subprotocol(SUBPROTOCOL)], max_size=NODE_MESSAGE_BYTES_MAX
+        )
         self._dispatcher = Dispatcher(runtime, self)
         self._transport: asyncio.Transport | None = None
         self._fragments: list[bytes] = []

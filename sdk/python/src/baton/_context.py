@@ -3,7 +3,7 @@
 import asyncio
 import json
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, TypeVar, overload
@@ -13,12 +13,13 @@ from ._errors import InvalidValueError
 from ._exchange import Exchange, check_response
 from ._handlers import OMITTED, Async, Definition, Function, handler_of
 from ._json import encode_plain
-from ._protocol import REQUEST_KINDS, AppError, Caller, Member, Message, check_name, identity_of, member_of
+from ._protocol import REQUEST_KINDS, Caller, Member, Message, check_name, check_size, identity_of, member_of
 from ._public import encode_public
 from ._shape import Draft
 from ._state import Changes, State, to_state
 from ._streams import Stream, Streams, TaskStream
 from ._unknown import Ledger, Source
+from ._workflow import Step, StepOutcome, Workflow, check_step_name, parse_journal
 
 S = TypeVar("S", covariant=True)
 I = TypeVar("I")
@@ -28,7 +29,6 @@ T = TypeVar("T")
 
 # The node takes 3 MiB of values from a handler, which is 4 MiB in base64.
 _EDIT_BYTES_MAX = 6 << 20
-_VALUE_BYTES_MAX = 1008 << 10
 
 _CHECKPOINT: Codec[Any] = Codec(Any, "checkpoint")
 
@@ -158,6 +158,23 @@ class View(Reader, Generic[S]):
             if entry["name"] == name and entry.get("key", "") == key:
                 return TaskProgress(entry.get("attempts", 0), entry.get("outputs", 0), entry.get("checkpoint"))
         return None
+
+    def steps(self, task: Function | str, *, key: str = "") -> Async[dict[str, StepOutcome]]:
+        """Returns the committed outcomes of a task's steps and waits by name, the oldest first.
+
+        They are kept until the task has ended. The handler that cancels it and its `done` handler can still read them.
+        """
+        return self._exchange.expect_await("steps()", lambda: self._read_steps(_name_of(task), key))
+
+    async def _read_steps(self, name: str, key: str) -> dict[str, StepOutcome]:
+        items: list[Message] = []
+        selection = {"steps": {"name": name, "key": key}, "limit": 1000}
+        while True:
+            page = await self._read(selection)
+            items += page.get("items", ())
+            if not page.get("more"):
+                return parse_journal(items)
+            selection["after"] = items[-1]["key"]
 
 
 class Tx(View[S]):
@@ -338,6 +355,20 @@ class Tx(View[S]):
         ]
         return len(others) < len(tasks)
 
+    def resolve(self, task: Function | str, wait: str, value: object, *, key: str = "") -> None:
+        """Ends a task's `wait_for` or `sleep` with a value of up to 1008 KiB. The task need not be waiting yet.
+
+        The request fails with `wait_ended`, after the handler has returned, if the wait has a value or has timed out,
+        or if the task has ended or was not started.
+        """
+        self._ledger.check_sent(value, "value")
+        entry = {
+            "task": _name_of(task),
+            "wait": check_step_name(wait),
+            "value": dump_input(value, "value", reveals=False),
+        }
+        self._add(b"tasks", encode_plain({"key": key, "resolve": entry}))
+
     def expel(self, user: Member | str) -> None:
         """Puts a user out who has come by a login. The user's next request asks `authorize` again. Tickets stay valid.
 
@@ -440,13 +471,21 @@ class Task(Reader, Generic[S]):
 
     The attempt gets asyncio.CancelledError when the task is cancelled or times out, or the connection to its node ends.
     It has then failed, also if it catches that error and returns.
+
+    A task with steps and waits is a workflow. It awaits one step, group or wait at a time, in its own asyncio task, and
+    each has its own name of 1 to 256 bytes. Before the last of them, it reads, calls and emits only inside steps.
+    Otherwise it ends with `step_misuse`. A wait and the retry of a step cancel the attempt, too. The task then runs
+    again from its start, and gets the recorded outcomes.
     """
 
-    __slots__ = ("_ledger",)
+    __slots__ = ("_ledger", "_workflow")
 
-    def __init__(self, definition: Definition, message: Message, exchange: Exchange) -> None:
+    def __init__(
+        self, definition: Definition, message: Message, exchange: Exchange, ledger: Ledger, workflow: Workflow
+    ) -> None:
         super().__init__(definition, message, exchange)
-        self._ledger: Ledger = Ledger(counts=False)
+        self._ledger: Ledger = ledger
+        self._workflow = workflow
 
     @property
     def key(self) -> str:
@@ -459,7 +498,7 @@ class Task(Reader, Generic[S]):
 
     @property
     def attempt(self) -> int:
-        """Counts from 1."""
+        """Counts from 1, and begins again with each step."""
         return int(self._message["attempt"])
 
     @property
@@ -469,7 +508,7 @@ class Task(Reader, Generic[S]):
 
     @property
     def resume(self) -> Any:
-        """The last checkpoint of the earlier attempts, as dicts, lists and scalars, or None."""
+        """The last checkpoint of the earlier attempts, as dicts, lists and scalars, or None. Each step has its own."""
         return self._message.get("checkpoint")
 
     def state(self) -> Async[S]:
@@ -501,6 +540,73 @@ class Task(Reader, Generic[S]):
         """
         return self._exchange.expect_await("call()", lambda: self._call(call, input))
 
+    @overload
+    def step(self, name: str, run: Callable[[Step], Awaitable[R]]) -> Async[R]: ...
+    @overload
+    def step(self, name: str, run: Callable[[Step], R]) -> Async[R]: ...
+    def step(self, name: str, run: Callable[[Step], Any]) -> Async[Any]:
+        """Calls a function at least once, and returns its result when that is committed. Later runs get the same result.
+
+        The result has up to 1008 KiB, and is stored by the function's return annotation. Without one, as for a lambda,
+        it must be dicts, lists and scalars. A result that would not come back the same fails the step without a retry.
+
+        If the step's last attempt fails, it raises an AppError with the code and the text of that exception. That error
+        is recorded too, and ends the task unless the task catches it.
+        """
+        return self._exchange.expect_await("step()", lambda: self._step(name, run))
+
+    def all(self, steps: Mapping[str, Callable[[Step], object]]) -> Async[list[Any]]:
+        """Runs up to 1,000 steps together, given by name, and returns their results in that order when all have ended.
+
+        A step that fails is retried without the others. The error is that of the first step that has failed for good.
+        The steps of a group cannot emit, send to streams or save checkpoints.
+        """
+        return self._exchange.expect_await("all()", lambda: self._workflow.run_steps(steps))
+
+    @overload
+    def commit(self, name: str, call: Callable[[Any], Async[R]]) -> Async[R]: ...
+    @overload
+    def commit(self, name: str, call: Callable[[Any, I], Async[R]], input: I) -> Async[R]: ...
+    @overload
+    def commit(self, name: str, call: str, input: object = None) -> Async[Any]: ...
+    def commit(self, name: str, call: Function | str, input: object = OMITTED) -> Async[Any]:
+        """Is a step that runs a call of the task's own session, also an internal one. The call takes effect once.
+
+        If the handler raises an AppError, the step fails with it, and is not retried.
+        """
+        return self._exchange.expect_await("commit()", lambda: self._commit(name, call, input))
+
+    @overload
+    def wait_for(self, name: str, type: type[T], *, timeout: float) -> Async[T | None]: ...
+    @overload
+    def wait_for(self, name: str, type: Any = Any, *, timeout: float) -> Async[Any]: ...
+    def wait_for(self, name: str, type: Any = Any, *, timeout: float) -> Async[Any]:
+        """Returns the value that a handler gives to `tx.resolve`, or None after `timeout` seconds, of up to ten years.
+
+        Without a `type`, the value is dicts, lists and scalars. A value that does not fit the type holds the task.
+        """
+        return self._exchange.expect_await("wait_for()", lambda: self._wait(name, timeout, type))
+
+    def sleep(self, name: str, seconds: float) -> Async[None]:
+        """Continues the task after some seconds, of up to ten years, or when a handler resolves the name."""
+        return self._exchange.expect_await("sleep()", lambda: self._sleep(name, seconds))
+
+    async def _step(self, name: str, run: Callable[[Step], Any]) -> Any:
+        return (await self._workflow.run_steps({name: run}))[0]
+
+    async def _commit(self, name: str, call: Function | str, input: object) -> Any:
+        return await self._workflow.commit(
+            name, self._encode_call(call, input), lambda reply: _decode_reply(call, reply)
+        )
+
+    async def _wait(self, name: str, seconds: float, annotation: Any) -> Any:
+        if not isinstance(seconds, (int, float)) or not math.isfinite(seconds):
+            raise InvalidValueError(f"a wait lasts a finite number of seconds, not {seconds!r}")
+        return await self._workflow.wait(name, _milliseconds(seconds) or 0, annotation)
+
+    async def _sleep(self, name: str, seconds: float) -> None:
+        await self._wait(name, seconds, Any)
+
     async def _read_state(self) -> S:
         page = await self._read({"state": True})
         state: S = self._definition.shape.read(to_state(page.get("state", {})), self._ledger)
@@ -518,14 +624,13 @@ class Task(Reader, Generic[S]):
         return check_size("a checkpoint", _CHECKPOINT.encode(value))
 
     async def _call(self, call: Function | str, input: object) -> Any:
+        response = await self._exchange.ask(b"call", self._encode_call(call, input))
+        return _decode_reply(call, response.get("reply"))
+
+    def _encode_call(self, call: Function | str, input: object) -> bytes:
         self._ledger.check_sent(input, "input")
         text = check_size("the input of a call", _encode_input(call, input, reveals=True))
-        response = await self._exchange.ask(b"call", b'"name":"%b","value":%b' % (_name_of(call).encode(), text))
-        return (
-            response.get("reply")
-            if isinstance(call, str)
-            else handler_of(call).reply.decode_reply(response.get("reply"))
-        )
+        return b'"name":"%b","value":%b' % (_name_of(call).encode(), text)
 
 
 class StateNeeded(BaseException):
@@ -596,6 +701,10 @@ def _encode_input(call: Function | str, input: object, *, reveals: bool) -> byte
     return handler_of(call).encode_input(input, reveals=reveals)
 
 
+def _decode_reply(call: Function | str, reply: Any) -> Any:
+    return reply if isinstance(call, str) else handler_of(call).reply.decode_reply(reply)
+
+
 def _present(**fields: object) -> Message:
     return {name: value for name, value in fields.items() if value is not None}
 
@@ -607,13 +716,6 @@ def _with_input(fields: Message, input: bytes | None) -> bytes:
 
 def _milliseconds(seconds: float | None) -> int | None:
     return None if seconds is None else max(0, math.ceil(round(seconds * 1000, 3)))
-
-
-def check_size(subject: str, text: bytes) -> bytes:
-    """Returns the JSON of a value that a task sends, or raises the error with which the node would refuse it."""
-    if len(text) > _VALUE_BYTES_MAX:
-        raise AppError("value_too_large", f"{subject} has at most {_VALUE_BYTES_MAX} bytes, not {len(text)}")
-    return text
 
 
 def _encode_changes(changes: Changes) -> bytes:

@@ -1,21 +1,18 @@
 """The runs and tasks of one connection. This module does no I/O."""
 
 import asyncio
-import logging
-import traceback
 from collections.abc import Iterable
 from typing import Any, Protocol
 
 from ._errors import InvalidValueError
 from ._exchange import Exchange
 from ._json import encode_plain
-from ._protocol import MESSAGE_BYTES_MAX, REQUEST_KINDS, AppError, Message, error_of, leaves, quotes_input
+from ._protocol import MESSAGE_BYTES_MAX, REQUEST_KINDS, Message, error_of
 from ._run import LOGIN_KINDS, run_attempt, run_handler, run_login
 from ._session_type import SessionType
 from ._state import Cache, State, to_state
+from ._tracebacks import log_failure
 from ._usage import Usage
-
-log = logging.getLogger("baton")
 
 
 class Runtime:
@@ -139,7 +136,7 @@ class Dispatcher:
             await exchange.drain()
         if exchange.cancelled:
             return
-        self._send(result)
+        self._send(exchange.add_next_fields(result))
         self._end(exchange.id)
         if state is not None and "next" in work:
             self._runtime.cache.add(work["session"], work["next"], state)
@@ -162,14 +159,6 @@ class Dispatcher:
 
 def _failed(work: Message, raised: BaseException) -> bytes:
     """Returns the message result for an exception, and logs an unexpected one."""
-    if not all(isinstance(leaf, AppError) for leaf in leaves(raised)):
-        subject = work.get("kind", "task"), work.get("name"), work["session"]
-        if quotes_input(raised):
-            stacks = [
-                "".join(traceback.format_tb(leaf.__traceback__)) + error_of(leaf)["message"] for leaf in leaves(raised)
-            ]
-            log.error("%s %s of %r has failed\n%s", *subject, "\n".join(stacks))
-        else:
-            log.error("%s %s of %r has failed", *subject, exc_info=raised)
+    log_failure(work, raised)
     error = error_of(raised, is_request=work.get("kind") in REQUEST_KINDS)
     return encode_plain({"type": "result", "id": work["id"], "error": error})

@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from ._json import encode_plain
 from ._protocol import AppError, Message
 
 T = TypeVar("T")
@@ -20,6 +21,8 @@ class Exchange:
         self.ended = False
         #: The node no longer waits for the result.
         self.cancelled = False
+        #: Further fields for the next message, of whatever type.
+        self.next_fields: Message = {}
         self._send = send
         self._waiting: deque[tuple[bytes, asyncio.Future[Message]]] | None = None  # the first has been sent
         self._unstarted: dict[object, tuple[str, Coroutine[Any, Any, Any]]] = {}
@@ -61,7 +64,15 @@ class Exchange:
         if self.cancelled:
             raise asyncio.CancelledError
         self.check_open()
-        return self._enqueue(b'{"type":"%b","id":%d,%b}' % (type, self.id, fields))
+        return self._enqueue(self.add_next_fields(b'{"type":"%b","id":%d,%b}' % (type, self.id, fields)))
+
+    def add_next_fields(self, message: bytes) -> bytes:
+        """Moves `next_fields` into a message that is about to be sent."""
+        if not self.next_fields:
+            return message
+        fields = encode_plain(self.next_fields)
+        self.next_fields = {}
+        return b"%b,%b" % (message[:-1], fields[1:])
 
     async def drain(self) -> None:
         """Returns when each request has its response."""

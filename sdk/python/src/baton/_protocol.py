@@ -12,6 +12,9 @@ from ._problems import describe_invalid
 
 SUBPROTOCOL = "baton-app.1"
 MESSAGE_BYTES_MAX = 8 << 20
+#: A node's reply may have all outcomes of a task's steps.
+NODE_MESSAGE_BYTES_MAX = 18 << 20
+_VALUE_BYTES_MAX = 1008 << 10
 _CAUSES_MAX = 8
 #: The kinds of runs whose caller gets their error, and which are not retried.
 REQUEST_KINDS = ("call", "query", "stream_open", "stream_message", "stream_end")
@@ -46,6 +49,13 @@ class AppError(Exception):
 
 class PermanentError(Exception):
     """Fails an alarm or a task without a retry. Its code is `handler_error`."""
+
+
+def check_size(subject: str, text: bytes) -> bytes:
+    """Returns the JSON of a value that a task sends, or raises the error with which the node would refuse it."""
+    if len(text) > _VALUE_BYTES_MAX:
+        raise AppError("value_too_large", f"{subject} has at most {_VALUE_BYTES_MAX} bytes, not {len(text)}")
+    return text
 
 
 def leaves(raised: BaseException) -> list[BaseException]:

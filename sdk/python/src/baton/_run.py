@@ -2,20 +2,21 @@
 
 import asyncio
 import base64
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from ._context import Applicant, Login, StateNeeded, Task, Tx, View, check_size, claims_of
+from ._context import Applicant, Login, StateNeeded, Task, Tx, View, claims_of
 from ._errors import InvalidValueError
 from ._exchange import Exchange
 from ._handlers import Definition, Error, Failure, Handler, Outcome
 from ._json import encode_plain
 from ._migration import Migration
-from ._protocol import AppError, Message, PermanentError, leaves, member_of
+from ._protocol import AppError, Message, PermanentError, check_size, leaves, member_of
 from ._state import State
 from ._streams import StreamEnd
 from ._unknown import Ledger
+from ._workflow import Workflow
 
 LOGIN_KINDS = ("authorize", "authorize_open")
 
@@ -121,12 +122,14 @@ async def run_attempt(definition: Definition, task: Message, exchange: Exchange)
     """Returns the message result."""
     handler = definition.find("task", task["name"])
     arguments = _decode_task_input(handler, task.get("input"))
-    context: Task[Any] = Task(definition, task, exchange)
-    with _failing_if_loop_ends():
-        result = await handler.function(context, *arguments)
+    ledger = Ledger(counts=False)
+    with _failing_if_loop_ends() as is_loop_ending:
+        workflow = Workflow(task, exchange, ledger, is_loop_ending)
+        with workflow.supervise():
+            result = await handler.function(Task(definition, task, exchange, ledger, workflow), *arguments)
     try:
         exchange.check_awaited()
-        context._ledger.check_sent(result, "result")
+        ledger.check_sent(result, "result")
         reply = check_size("the result of a task", handler.reply.encode(result))
     except (RuntimeError, ValueError) as error:
         raise PermanentError(str(error)) from error
@@ -134,18 +137,24 @@ async def run_attempt(definition: Definition, task: Message, exchange: Exchange)
 
 
 @contextmanager
-def _failing_if_loop_ends() -> Iterator[None]:
+def _failing_if_loop_ends() -> Iterator[Callable[[], bool]]:
     """Raises CancelledError after the block if all tasks of the event loop were cancelled meanwhile.
 
     asyncio.run cancels them at its end, and the node does not know of that. If the block swallows the cancellation, its
     partial result must not pass for a success. So an idle task stands by as a witness. Task.cancelling would not do:
     before Python 3.13 it stays set after a TaskGroup has failed.
+
+    The block gets a function that returns whether that has happened.
     """
     never = asyncio.get_running_loop().create_future()
     witness = asyncio.create_task(asyncio.wait_for(never, None))
+
+    def is_loop_ending() -> bool:
+        return never.cancelled() or witness.cancelled()
+
     try:
-        yield
-        if never.cancelled() or witness.cancelled():
+        yield is_loop_ending
+        if is_loop_ending():
             raise asyncio.CancelledError
     finally:
         witness.cancel()
