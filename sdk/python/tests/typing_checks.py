@@ -1,6 +1,7 @@
 """Checked by mypy, not run. mypy reports an ignore comment that hides no error."""
 
 from dataclasses import dataclass
+from typing import Any, assert_type
 
 from fastapi import FastAPI
 
@@ -59,6 +60,31 @@ async def charge(t: baton.Task[Cart], cents: int) -> str:
 
 @cart.done(charge)  # type: ignore[arg-type]
 async def charged(tx: baton.Tx[Cart], outcome: baton.Outcome[int]) -> None: ...
+
+
+async def pay(step: baton.Step) -> Cart:
+    return Cart(len(step.idempotency_key))
+
+
+@cart.task
+async def checkout(t: baton.Task[Cart]) -> None:
+    assert_type(await t.step("pay", pay), Cart)
+    assert_type(await t.step("pay again", lambda step: pay(step)), Cart)
+    assert_type(await t.step("key", lambda step: step.idempotency_key), str)
+    await t.step("called too early", pay(baton.Step("")))  # type: ignore[call-overload]
+    t.step("forgotten", pay)  # type: ignore[unused-coroutine]
+    await t.all({"a": pay, "b": lambda step: step.idempotency_key})
+    assert_type(await t.commit("add", add, 1), int)
+    await t.commit("add text", add, "1")  # type: ignore[misc]
+    assert_type(await t.wait_for("approval", bool, timeout=60), bool | None)
+    assert_type(await t.wait_for("anything", timeout=60), Any)
+    await t.wait_for("forever")  # type: ignore[call-overload]
+
+
+@cart.query
+async def is_paid(view: baton.View[Cart]) -> bool:
+    view.resolve(checkout, "approval", True)  # type: ignore[attr-defined]
+    return (await view.steps(checkout))["pay"].ok
 
 
 talk = cart.stream("talk", data=Cart)

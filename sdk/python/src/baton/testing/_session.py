@@ -33,17 +33,17 @@ class _App:
         """Lets virtual time pass. Alarms and their retries run at their times, and sessions expire.
 
         `advance(0)` runs the alarms that are due. It raises a BatonError if a session keeps the failure of an alarm.
-        No task begins, but a running one may time out.
+        A workflow whose wait times out continues at that time. No other task begins, but a running one may time out.
         """
         if not 0 <= seconds <= 1e9:
             raise ValueError(f"cannot advance by {seconds}: give 0 to 1e9 seconds")
         await self._driver.request("advance", us=round(seconds * 1e6))
 
     async def run_tasks(self) -> None:
-        """Runs tasks and their `done` handlers until no task is left. Calls may run meanwhile.
+        """Runs tasks and their `done` handlers until each task has ended, waits or is held. Calls may run meanwhile.
 
         Time stands still during an attempt, and passes as in `advance` until a retry. It raises a BatonError if a
-        session keeps the failure of a `done` handler.
+        session keeps the failure of a `done` handler. No time passes for waits, and each held task is tried once more.
         """
         await self._driver.request("run_tasks")
 
@@ -130,6 +130,16 @@ class TestSession(_App, _Requests, Generic[S]):
     def tasks(self) -> list[tuple[str, str]]:
         """The names and keys of the tasks that have not ended."""
         return [(task["name"], task["key"]) for task in self._record.tasks]
+
+    @property
+    def waits(self) -> dict[tuple[str, str], str]:
+        """The name of the wait or the sleep of each waiting task, by the task's name and key."""
+        return {(task["name"], task["key"]): task["waits_for"] for task in self._record.tasks if "waits_for" in task}
+
+    @property
+    def holds(self) -> dict[tuple[str, str], str]:
+        """Why each held task is held, by the task's name and key."""
+        return {(task["name"], task["key"]): task["held"] for task in self._record.tasks if "held" in task}
 
     @property
     def kept_failures(self) -> int:
