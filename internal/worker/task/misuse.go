@@ -23,7 +23,8 @@ var examplesByLanguage = map[string]examples{
 		group: `await t.all({"a": a, "b": b})`,
 		race:  `await t.wait_for("name", timeout=60)`,
 		await: `await t.step("name", run)`,
-		use:   `await t.step("load", lambda step: t.state()), or await t.commit("name", handler) for a call`,
+		use: `async def load(step) -> State: return await t.state(), then await t.step("load", load); ` +
+			`or await t.commit("name", handler) for a call`,
 	},
 	"typescript": {
 		group: `await t.all([['a', a], ['b', b]])`,

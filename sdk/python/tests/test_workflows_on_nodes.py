@@ -23,7 +23,7 @@ def answer_rounds(session, seed, progress):
     for push in session.pushes(after=0):
         if push.topic == "done":
             return told, push.value
-        if push.value < ROUNDS:
+        if push.topic == "round" and push.value < ROUNDS:
             progress.release()
             time.sleep(chance.uniform(0, 2 * TIMEOUT))
             try:

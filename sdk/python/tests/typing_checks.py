@@ -75,7 +75,7 @@ async def checkout(t: baton.Task[Cart]) -> None:
     t.step("forgotten", pay)  # type: ignore[unused-coroutine]
     await t.all({"a": pay, "b": lambda step: step.idempotency_key})
     assert_type(await t.commit("add", add, 1), int)
-    await t.commit("add text", add, "1")  # type: ignore[misc]
+    await t.commit("add text", add, "1")  # type: ignore[arg-type]
     assert_type(await t.wait_for("approval", bool, timeout=60), bool | None)
     assert_type(await t.wait_for("anything", timeout=60), Any)
     await t.wait_for("forever")  # type: ignore[call-overload]
