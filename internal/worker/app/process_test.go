@@ -1,8 +1,10 @@
 package app
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/task"
+	"github.com/baton-cluster/baton/store"
 )
 
 func neverRespond() bool { return false }
@@ -92,6 +95,23 @@ func TestUnsteadyLinkIsNotReported(t *testing.T) {
 	})
 }
 
+// startAttempt runs an attempt in an app of the pool, and sends its error to done. The attempt's reports go nowhere.
+func (p *testPool) startAttempt(done chan<- error, info handler.TaskAttempt) {
+	run := func(a *task.Attempt) ([]byte, error) {
+		result, err := p.RunTask(a)
+		done <- err
+		return result, err
+	}
+	task.NewRunner(task.Config{
+		Tasks:    map[string]*task.Definition{info.Name: {TaskPolicy: handler.TaskPolicy{Timeout: time.Hour}, Run: run}},
+		Call:     func(context.Context, string, string, []byte) ([]byte, error) { return nil, nil },
+		HasEnded: func(context.Context, string, uint64, *wire.AttemptRef) bool { return false },
+		View:     func(func(*store.Reader)) {},
+		Clock:    bubbleClock{began: time.Now()},
+		Log:      slog.New(slog.DiscardHandler),
+	}).Start(info)
+}
+
 // TestBrokenLinkCostsTaskNothing: a task is already isolated, so that the loss of its app would cost it attempts.
 func TestBrokenLinkCostsTaskNothing(t *testing.T) {
 	for next, want := range map[string]*wire.TaskLosses{"a": {Count: excusedMax, Excused: excusedMax + 1}, "b": {Count: excusedMax + 1}} {
@@ -99,12 +119,9 @@ func TestBrokenLinkCostsTaskNothing(t *testing.T) {
 			p, done := newTestPool(t), make(chan error)
 			ws := p.connectProcess("a", neverRespond)
 			time.Sleep(time.Minute) // longer than the stagger
-			go func() {
-				_, err := p.RunTask(&task.Attempt{Context: t.Context(), TaskAttempt: handler.TaskAttempt{
-					Session: "cart:1", Name: "cart:pay", Losses: &wire.TaskLosses{Count: excusedMax, Excused: excusedMax},
-				}})
-				done <- err
-			}()
+			p.startAttempt(done, handler.TaskAttempt{
+				Session: "cart:1", Name: "cart:pay", Losses: &wire.TaskLosses{Count: excusedMax, Excused: excusedMax},
+			})
 			synctest.Wait()
 			_ = ws.CloseNow()
 			time.Sleep(2 * returnWithin)
