@@ -78,9 +78,19 @@ var features = []feature{
 	},
 	{"read what a task has emitted", "TypedTask.Output", "tx.output task.output", "tx.output t.output"},
 	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call", "t.call"},
-	{"run the steps of a [workflow](../guides/workflows.md)", "server.Step server.All server.Commit", "task.step task.all task.commit", ""},
-	{"let a workflow wait, and end its wait", "server.WaitFor server.Sleep TypedTask.Resolve", "task.waitFor task.sleep tx.resolve", ""},
-	{"read the outcomes of a workflow's steps", "TypedTask.Steps", "tx.steps", ""},
+	{
+		"run the steps of a [workflow](../guides/workflows.md)",
+		"server.Step server.All server.Commit",
+		"task.step task.all task.commit",
+		"t.step t.all t.commit",
+	},
+	{
+		"let a workflow wait, and end its wait",
+		"server.WaitFor server.Sleep TypedTask.Resolve",
+		"task.waitFor task.sleep tx.resolve",
+		"t.wait_for t.sleep tx.resolve",
+	},
+	{"read the outcomes of a workflow's steps", "TypedTask.Steps", "tx.steps", "tx.steps"},
 	{
 		"handle streams",
 		"server.HandleStream server.FindStream server.OpenStreams server.TaskStream",

@@ -14,6 +14,24 @@ import baton
 
 ROOT = Path(__file__).parents[3]
 
+#: The module with the reader's own code, which the guide to workflows imports.
+SERVICES = """
+class Bank:
+    async def charge(self, cents: int, key: str) -> str:
+        return "receipt"
+
+    async def refund(self, receipt: str, key: str) -> None: ...
+
+
+class Depot:
+    async def ship(self, order: str, key: str) -> str:
+        return "label"
+
+
+bank = Bank()
+depot = Depot()
+"""
+
 
 @pytest.fixture
 def programs(tmp_path):
@@ -24,6 +42,7 @@ def programs(tmp_path):
     for name, code in re.findall(r"```python\n# (\w+\.py)\b.*?\n(.*?)```", text, re.DOTALL):
         with open(tmp_path / name, "a", encoding="utf-8") as file:
             file.write(code + "\n\n")
+    (tmp_path / "services.py").write_text(SERVICES)
     return tmp_path
 
 
