@@ -4,7 +4,7 @@ GO       ?= go
 FUZZTIME ?= 10s
 MODULES  := . test/jepsen-lite tools
 PROTOS   := wire/code.proto wire/log.proto wire/client.proto wire/peer.proto wire/cell.proto wire/gateway.proto
-VERSION  ?= dev
+VERSION  ?=
 LINT     ?= lint
 
 # With cgo, pebble would compile C. Only the race detector needs it.
@@ -33,7 +33,7 @@ build: ## build bin/baton
 	$(GO) build $(FEWER_GCS) -ldflags '-X main.version=$(VERSION)' -o bin/baton ./cmd/baton
 
 # A release has the version of the Helm chart, unless VERSION is given.
-RELEASE = $(if $(filter dev,$(VERSION)),$(shell sed -n 's/^appVersion: //p' deploy/helm/baton/Chart.yaml),$(VERSION))
+RELEASE = $(or $(VERSION),$(shell sed -n 's/^appVersion: //p' deploy/helm/baton/Chart.yaml))
 # Where targets install the programs that they need.
 TOOLS ?= $(CURDIR)/bin/tools
 

@@ -19,7 +19,7 @@ type options struct {
 }
 
 // Version sets the version that the "version" and "status" commands print. The default is the
-// version of the main module that Go recorded in the binary, or else "dev".
+// version of the main module that Go recorded in the binary, or else Baton's version with "+dev".
 func Version(version string) Option { return func(o *options) { o.build = version } }
 
 // Configure sets a function that may change a node's configuration after the flags have been

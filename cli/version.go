@@ -13,16 +13,32 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func (p *program) version() string { return cmp.Or(p.build, readModuleVersion(), "dev") }
+const (
+	// sourceVersion is the version of Baton that this source has; see "Releases" in CONTRIBUTING.md.
+	sourceVersion = "0.4.0"
+	modulePath    = "github.com/baton-cluster/baton"
+)
 
-// readModuleVersion returns the main module's version without its "v", as "go install" records
-// it, or "" if it is unknown.
-func readModuleVersion() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || info.Main.Version == "(devel)" {
-		return ""
+func (p *program) version() string { return cmp.Or(p.build, describeVersion(readBuildInfo())) }
+
+// readBuildInfo returns what Go has recorded about the build, which may be nothing.
+func readBuildInfo() *debug.BuildInfo {
+	info, _ := debug.ReadBuildInfo()
+	return cmp.Or(info, &debug.BuildInfo{})
+}
+
+// describeVersion returns the version of a program that was built without one. That is the main module's version without
+// its "v", if Go knows it. Otherwise it is Baton's version with "+dev" and, if it is known, the commit: 0.4.0+dev.5f0c2a91.
+func describeVersion(info *debug.BuildInfo) string {
+	// In a clone of Baton, Go derives a version from the tags that the clone happens to have, such as v0.0.0-….
+	isClone := info.Main.Path == modulePath && info.Main.Sum == ""
+	if v := info.Main.Version; v != "" && v != "(devel)" && !isClone {
+		return strings.TrimPrefix(v, "v")
 	}
-	return strings.TrimPrefix(info.Main.Version, "v")
+	if rev, dirty := findRevision(info); rev != "" {
+		return fmt.Sprintf("%s+dev.%.8s%s", sourceVersion, rev, dirty)
+	}
+	return sourceVersion + "+dev"
 }
 
 // stampedCommit is set by the linker in a release; see .goreleaser.yaml.
@@ -35,13 +51,9 @@ type versionJSON struct {
 	Wire         int    `json:"wire"`
 }
 
-// readCommit returns the revision that the binary was built from, or "" if it is unknown.
-func readCommit() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return ""
-	}
-	var rev, dirty string
+// findRevision returns the revision that a program was built from, or "" if it is unknown. dirty is "-dirty" if the
+// source had changes.
+func findRevision(info *debug.BuildInfo) (rev, dirty string) {
 	for _, s := range info.Settings {
 		switch {
 		case s.Key == "vcs.revision":
@@ -50,10 +62,7 @@ func readCommit() string {
 			dirty = "-dirty"
 		}
 	}
-	if rev == "" {
-		return ""
-	}
-	return rev + dirty
+	return rev, dirty
 }
 
 func newVersionCmd(con *console, version string) *cobra.Command {
@@ -63,9 +72,10 @@ func newVersionCmd(con *console, version string) *cobra.Command {
 		Example: "  baton version --json",
 		Args:    cobra.NoArgs,
 		RunE: con.wrapRun(func(context.Context, []string) error {
+			rev, dirty := findRevision(readBuildInfo())
 			v := versionJSON{
 				Version:      version,
-				Commit:       cmp.Or(stampedCommit, readCommit()),
+				Commit:       cmp.Or(stampedCommit, rev+dirty),
 				FeatureLevel: admin.FeatureLevel,
 				Wire:         admin.WireVersion,
 			}

@@ -1,4 +1,4 @@
-# docker build -t baton:0.3.0 --build-arg VERSION=0.3.0 -f deploy/Dockerfile .
+# docker build -t baton:0.4.0 --build-arg VERSION=0.4.0 -f deploy/Dockerfile .
 # The data directory is /data. Every flag of `baton start` is also a variable: BATON_NAME, BATON_JOIN, …
 # For a program of your own, build its package in place of ./cmd/baton.
 FROM golang:1.26 AS build
@@ -6,7 +6,7 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-ARG VERSION=dev
+ARG VERSION
 RUN CGO_ENABLED=0 go build -trimpath -ldflags "-X main.version=$VERSION" -o /baton ./cmd/baton
 
 FROM alpine:3

@@ -6,8 +6,8 @@ import (
 	"github.com/baton-cluster/baton/cli/extras"
 )
 
-// version is set by the build: -ldflags "-X main.version=…". Without it the program reports the
-// version of its module.
+// version is set by the build: -ldflags "-X main.version=…". Without it a build from a clone
+// reports the version of its source with "+dev".
 var version string
 
 func main() {
