@@ -1,19 +1,39 @@
 package admin
 
+import (
+	"slices"
+	"strings"
+)
+
 // SessionKeysMax bounds the keys that SessionContents lists. ReadSession lists all keys.
 const SessionKeysMax = 200
+
+// TaskStepsMax bounds the steps and waits that a TaskInfo lists. ReadItems returns all from the task's journal.
+const TaskStepsMax = 20
 
 // SessionContents lists the keys, collections, alarms, tasks and streams of a session, each sorted by name. It has names
 // and sizes but no values, so reading it is not recorded as an operator's act. The keys and alarms
 // of an app have the prefix "baton.app/", and its collections "app:".
 type SessionContents struct {
-	Keys        []KeySize        `json:"keys"`      // the first SessionKeysMax
-	KeyCount    int              `json:"key_count"` // of all keys
-	Collections []CollectionInfo `json:"collections"`
+	Keys        []KeySize        `json:"keys"`        // the first SessionKeysMax
+	KeyCount    int              `json:"key_count"`   // of all keys
+	Collections []CollectionInfo `json:"collections"` // without the journals of tasks
 	Alarms      []AlarmInfo      `json:"alarms"`
 	Tasks       []TaskInfo       `json:"tasks"`
 	Streams     []StreamInfo     `json:"streams"`
 	Failures    []FailureInfo    `json:"failures"`
+}
+
+// AllCollections returns the collections together with the journals of the tasks, sorted by name.
+func (c *SessionContents) AllCollections() []CollectionInfo {
+	all := slices.Clone(c.Collections)
+	for _, t := range c.Tasks {
+		if t.Journal != nil {
+			all = append(all, *t.Journal)
+		}
+	}
+	slices.SortFunc(all, func(a, b CollectionInfo) int { return strings.Compare(a.Name, b.Name) })
+	return all
 }
 
 // KeySize is a key of a session, and the size of its value.
@@ -33,8 +53,9 @@ type AlarmInfo struct {
 
 // The values of TaskInfo.State.
 const (
-	TaskWaiting = "waiting" // for its first or next attempt
+	TaskWaiting = "waiting" // for its first or next attempt, or in the wait TaskInfo.WaitsFor
 	TaskRunning = "running"
+	TaskHeld    = "held"  // its code does not fit its finished steps; see FailureInfo
 	TaskEnded   = "ended" // its result handler has not committed yet
 	TaskKept    = "kept"  // its result handler has failed; see FailureInfo
 )
@@ -57,11 +78,46 @@ type StreamInfo struct {
 type TaskInfo struct {
 	Name     string `json:"name"`
 	Key      string `json:"key"`
-	State    string `json:"state"`          // TaskWaiting, TaskRunning, TaskEnded or TaskKept
-	Attempts uint32 `json:"attempts"`       // that have begun
+	State    string `json:"state"`          // TaskWaiting, TaskRunning, TaskHeld, TaskEnded or TaskKept
+	Attempts uint32 `json:"attempts"`       // that have begun since the last step or wait
 	Node     string `json:"node,omitempty"` // that runs the attempt
-	// DueInUS is the log time until the next attempt begins, the running attempt counts as lost, or
+	// DueInUS is the log time until the next attempt begins, the running attempt counts as lost, the wait times out, or
 	// the result handler runs. It is negative if that is overdue, and 0 for a kept result.
 	DueInUS int64 `json:"due_in_us"`
 	Bytes   int   `json:"bytes"` // of the input
+
+	// WaitsFor is the name of the wait or sleep in which the task is.
+	WaitsFor string `json:"waits_for,omitempty"`
+	// HoldReason says why the task is held. It is the message of the task's FailureInfo without the part that may quote
+	// values.
+	HoldReason string `json:"hold_reason,omitempty"`
+	// Journal describes the map that has one item for each step and wait. It is nil if the task has none.
+	Journal *CollectionInfo `json:"journal,omitempty"`
+	// Steps has the last TaskStepsMax steps and waits, in order. A step is not recorded while its first attempt runs.
+	// Steps is empty if the journals of the tasks before this one have 4 MiB together.
+	Steps []StepInfo `json:"steps,omitempty"`
+}
+
+// The values of StepInfo.Kind. A commit is a step, and a sleep is a wait.
+const (
+	KindStep = "step"
+	KindWait = "wait"
+)
+
+// The values of StepInfo.Outcome.
+const (
+	StepDone     = "done"
+	StepFailed   = "failed"    // in its last attempt; see StepInfo.Code
+	StepResolved = "resolved"  // a handler has given the wait a value, perhaps before the task has reached the wait
+	StepTimedOut = "timed_out" // of a wait
+	StepPending  = "pending"   // the present wait, or a step that will be tried again
+)
+
+// StepInfo describes a step or a wait of a task, without its value.
+type StepInfo struct {
+	Number  uint64 `json:"number"` // from 1, in the order in which the task's steps and waits were first recorded
+	Kind    string `json:"kind"`   // KindStep or KindWait
+	Name    string `json:"name"`
+	Outcome string `json:"outcome"`        // StepDone, StepFailed, StepResolved, StepTimedOut or StepPending
+	Code    string `json:"code,omitempty"` // of a failed step's error: Baton's or the application's
 }

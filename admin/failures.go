@@ -7,21 +7,25 @@ import (
 
 // The values of FailureInfo.Kind.
 const (
-	FailureOfAlarm   = "alarm"
-	FailureOfResult  = "result"  // of a task
-	FailureOfMessage = "message" // that has returned to the session
+	FailureOfAlarm    = "alarm"
+	FailureOfResult   = "result"  // of a task
+	FailureOfMessage  = "message" // that has returned to the session
+	FailureOfHeldTask = "held"    // a task whose code does not fit its finished steps
 )
 
 // FailureInfo describes a kept failure: work that neither its handler nor a hook of the application has
 // applied. The session keeps it until it is retried or discarded, and does not expire meanwhile.
+//
+// A held task is listed as a failure too. It has not ended, and continues by itself once its code fits again.
 type FailureInfo struct {
 	ID   string    `json:"id"`            // 16 hexadecimal digits
-	Kind string    `json:"kind"`          // FailureOfAlarm, FailureOfResult or FailureOfMessage
+	Kind string    `json:"kind"`          // FailureOfAlarm, FailureOfResult, FailureOfMessage or FailureOfHeldTask
 	Name string    `json:"name"`          // of the alarm, the task, or the message's method
 	Key  string    `json:"key,omitempty"` // of the task
 	To   string    `json:"to,omitempty"`  // the message's receiver
 	At   time.Time `json:"at"`
-	// Code and Message are the error of the handler's last run, or the reason why a message has returned.
+	// Code and Message are the error of the handler's last run, or the reason why a message has returned or a task is
+	// held.
 	Code    string `json:"code"`
 	Message string `json:"message,omitempty"` // up to 256 bytes
 	// Later counts the occurrences of a recurring alarm that have failed since. They are not kept.
@@ -40,8 +44,10 @@ const (
 	OutcomeApplied   = "applied" // the handler has succeeded
 	OutcomeHook      = "hook"    // the application's hook has taken the failure
 	OutcomeDiscarded = "discarded"
-	OutcomeGone      = "gone"   // another request, or a handler, has removed the failure meanwhile
-	OutcomeFailed    = "failed" // see FailureOutcome.Error
+	OutcomeScheduled = "scheduled" // the held task is tried now, and stays held unless its code fits
+	OutcomeEnded     = "ended"     // the held task has ended, and its result handler gets TASK_HELD
+	OutcomeGone      = "gone"      // another request, or a handler, has removed the failure meanwhile
+	OutcomeFailed    = "failed"    // see FailureOutcome.Error
 )
 
 // FailureOutcome is the result of retrying or discarding a kept failure.
@@ -56,11 +62,14 @@ type FailureOutcome struct {
 // RetryFailures runs the handler of each selected failure once more, with the idempotency key of its earlier runs, the
 // oldest failure first. If the handler fails again, the application's failure hook runs. A failure takes effect at most
 // once, however often it is retried. RetryFailures fails with BAD_REQUEST if the session does not keep req.Failure.
+//
+// For a held task it only schedules the next attempt at once, and does not wait for that attempt.
 func (a *Client) RetryFailures(ctx context.Context, req FailureRequest) ([]FailureOutcome, error) {
 	return call(ctx, a, MethodRetryFailures, req)
 }
 
-// DiscardFailures deletes the selected failures without running a handler. It fails as RetryFailures does.
+// DiscardFailures deletes the selected failures without running a handler. A held task ends instead, and its result
+// handler gets TASK_HELD. DiscardFailures fails as RetryFailures does.
 func (a *Client) DiscardFailures(ctx context.Context, req FailureRequest) ([]FailureOutcome, error) {
 	return call(ctx, a, MethodDiscardFailures, req)
 }

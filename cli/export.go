@@ -16,7 +16,8 @@ func newExportCmd(con *console) *cobra.Command {
 		Use:   "export [--prefix PREFIX] [--at MOMENT] [--from SOURCE]",
 		Short: "Print the sessions of a backup as JSON lines",
 		Long: "Prints one line for each session, in the order of their ids: its keys, the items of its collections, and the\n" +
-			"inputs of its alarms and tasks. An export is complete only if its last line is {\"complete\":true,…}.\n" +
+			"inputs of its alarms and tasks, with the outcomes of their steps.\n" +
+			"An export is complete only if its last line is {\"complete\":true,…}.\n" +
 			"The whole backup is checked first, and the selected sessions are kept in TMPDIR, encrypted. A continuous\n" +
 			"backup is replayed there, in a private directory.\n\n" + snapshotSourceHelp,
 		Example: "  baton export --prefix cart: > carts.jsonl\n" +

@@ -15,17 +15,20 @@ import (
 func newSessionRetryCmd(con *console) *cobra.Command {
 	return bindFailureCommand(con, &cobra.Command{
 		Use:   "retry [ID]",
-		Short: "Run the handlers of kept failures again",
+		Short: "Run the handlers of kept failures again, and try held tasks now",
 		Long: "A session keeps an alarm, a task's result or a returned message that neither its handler nor a hook has applied.\n" +
-			"This runs the handler once more, and then the failure hook. If both fail, the failure stays kept.",
+			"This runs the handler once more, and then the failure hook. If both fail, the failure stays kept.\n\n" +
+			"A held task is tried at once. The command does not wait for that, and the task stays held unless its code fits its steps.",
 		Example: "  baton session retry order:7\n  baton session retry --all --prefix order:",
 	}, (*admin.Client).RetryFailures)
 }
 
 func newSessionDiscardCmd(con *console) *cobra.Command {
 	return bindFailureCommand(con, &cobra.Command{
-		Use:     "discard [ID]",
-		Short:   "Delete kept failures without running their handlers",
+		Use:   "discard [ID]",
+		Short: "Delete kept failures without running their handlers, and end held tasks",
+		Long: "Deletes the alarms, results of tasks and returned messages that a session keeps.\n\n" +
+			"A held task ends, and its result handler gets the error task_held. Nothing undoes its finished steps, unless that handler does.",
 		Example: "  baton session discard order:7 --failure 5f0c2a91d37b8e46",
 	}, (*admin.Client).DiscardFailures)
 }
@@ -114,15 +117,28 @@ func (c *failureCommand) resolveSession(ctx context.Context, a *admin.Client, id
 	defer cancel()
 	outcomes, err := c.resolve(a, ctx, admin.FailureRequest{ID: id, Failure: c.failure})
 	for _, o := range outcomes {
-		text := o.Outcome
 		if o.Outcome == admin.OutcomeFailed {
-			c.left, text = c.left+1, fmt.Sprintf("%s: %q", text, o.Error)
+			c.left++
 		} else {
 			c.resolved++
 		}
-		c.con.print(o, func(w io.Writer) { fmt.Fprintf(w, "%s, %s: %s\n", id, formatFailure(o.Failure), text) })
+		c.con.print(o, func(w io.Writer) {
+			fmt.Fprintf(w, "%s, %s: %s\n", id, formatFailure(o.Failure), formatFailureOutcome(o))
+		})
 	}
 	return err
+}
+
+func formatFailureOutcome(o admin.FailureOutcome) string {
+	switch o.Outcome {
+	case admin.OutcomeFailed:
+		return fmt.Sprintf("%s: %q", o.Outcome, o.Error)
+	case admin.OutcomeScheduled:
+		return o.Outcome + "; `baton session show` tells whether it stays held"
+	case admin.OutcomeEnded:
+		return o.Outcome + "; its result handler gets task_held"
+	}
+	return o.Outcome
 }
 
 // formatFailure quotes the names, because clients may choose them.
@@ -130,6 +146,8 @@ func formatFailure(f admin.FailureInfo) string {
 	switch f.Kind {
 	case admin.FailureOfResult:
 		return fmt.Sprintf("failure %s, result of task %q, key %q", f.ID, f.Name, f.Key)
+	case admin.FailureOfHeldTask:
+		return fmt.Sprintf("failure %s, held task %q, key %q", f.ID, f.Name, f.Key)
 	case admin.FailureOfMessage:
 		return fmt.Sprintf("failure %s, message %q to %q", f.ID, f.Name, f.To)
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -122,7 +123,7 @@ func newSessionListCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	cmd.Flags().StringVar(&f.Owner, "owner", "", "only sessions that this node owns")
-	cmd.Flags().BoolVar(&f.Failures, "failures", false, "only sessions that keep a failure; see baton session retry")
+	cmd.Flags().BoolVar(&f.Failures, "failures", false, "only sessions that keep a failure or have a held task; see baton session retry")
 	cmd.Flags().StringVar(&f.Prefix, "prefix", "", "only ids that begin with this")
 	cmd.Flags().StringVar(&f.After, "after", "", "only ids above this one: the last of a former listing")
 	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all); with --sizes, 10 by default and at most 1000")
@@ -220,7 +221,7 @@ func formatSeconds(n int64) string {
 func newSessionShowCmd(con *console) *cobra.Command {
 	return bindAdminCall(con, &cobra.Command{
 		Use:     "show ID",
-		Short:   "Show a session's owner, clients, keys, collections, alarms, tasks and kept failures",
+		Short:   "Show a session's owner, clients, keys, collections, alarms, tasks with their steps, and kept failures",
 		Example: "  baton session show cart-7 --json",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.SessionInfo, error) {
@@ -278,11 +279,7 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 		fmt.Fprintf(w, ", failures %d\n", a.Failures)
 	}
 	for _, t := range c.Tasks {
-		fmt.Fprintf(w, "task %q, key %q, %s", t.Name, t.Key, t.State)
-		if t.Node != "" {
-			fmt.Fprintf(w, " on %s", t.Node)
-		}
-		fmt.Fprintf(w, ", attempts %d\n", t.Attempts)
+		printTask(w, t)
 	}
 	for _, s := range c.Streams {
 		fmt.Fprintf(w, "stream %q %s of %q, %s, ", s.Name, s.ID, s.Member, s.State)
@@ -295,8 +292,12 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 		}
 		fmt.Fprintln(w)
 	}
-	if len(c.Failures) > 0 {
+	if slices.ContainsFunc(c.Failures, func(f admin.FailureInfo) bool { return f.Kind != admin.FailureOfHeldTask }) {
 		fmt.Fprintln(w, "`baton session retry` runs kept failures again, and `baton session discard` deletes them")
+	}
+	if slices.ContainsFunc(c.Failures, func(f admin.FailureInfo) bool { return f.Kind == admin.FailureOfHeldTask }) {
+		fmt.Fprintln(w, "a held task continues when you deploy code that fits its steps: "+
+			"`baton session retry` tries it now, and `baton session discard` ends it")
 	}
 }
 

@@ -70,7 +70,7 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 		&c.options.Timers,
 		"run-alarms-and-tasks",
 		false,
-		"also restore alarms and tasks, with their former idempotency keys; overdue ones run at once",
+		"also restore alarms and tasks, with their steps, waits and former idempotency keys; overdue ones run at once",
 	)
 	f.Var((*sizeFlag)(&c.options.Rate), "rate", "send at most this many bytes a second, at least 64KiB")
 	return cmd
@@ -191,6 +191,12 @@ func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON) {
 		fmt.Fprintf(w, ", without its %d alarms and tasks", out.Timers)
 	}
 	fmt.Fprintln(w)
+	for _, wait := range out.DroppedWaits {
+		fmt.Fprintf(w, "without task %q, key %q, which was waiting for %q\n", wait.Task, wait.Key, wait.Name)
+	}
+	if len(out.DroppedWaits) > 0 && c.as == "" {
+		fmt.Fprintln(w, "--run-alarms-and-tasks would keep those waits")
+	}
 	if out.Secret != "" {
 		fmt.Fprintf(w, "secret %s\n", out.Secret)
 	}

@@ -138,7 +138,7 @@ groups:
         annotations: { summary: "At {{ $labels.instance }} an alarm, a hook or a handler failed for good, or a message was dropped: its log names the session." }
       - alert: BatonKeepsFailures
         expr: max by (job, cell) (baton_failures_kept) > 0
-        annotations: { summary: "{{ $value }} alarms, results or messages could not be applied: see baton session list --failures, fix the handler, and run baton session retry --all." }
+        annotations: { summary: "{{ $value }} alarms, results or messages could not be applied, or tasks are held: see baton session list --failures, fix or roll back the code, and run baton session retry --all." }
       - alert: BatonRefusesClients
         expr: rate(baton_user_refused_total[5m]) > 0 or rate(baton_redis_refused_total[5m]) > 0
         for: 10m

@@ -1,15 +1,13 @@
 package operator
 
 import (
-	"slices"
-
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
 // listContents returns the keys, collections, alarms, tasks and kept failures of a session at the log time nowUS. nodeName
-// returns the name of the worker with an id.
+// returns the name of the worker with an id. The tasks lack their steps; see addSteps.
 func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) string) *admin.SessionContents {
 	state := row.GetState()
 	c := &admin.SessionContents{
@@ -21,60 +19,43 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 		Failures: []admin.FailureInfo{},
 	}
 	c.Collections = []admin.CollectionInfo{}
-	for _, l := range row.GetCollections() {
-		// A stream describes its list. A list that has lost its stream takes space too, so it must not be hidden.
-		isListOf := func(t *wire.Timer) bool {
-			return t.GetId().IsStream() && wire.StreamList(t.GetId().GetKey()) == l.GetName()
+	// A stream describes its list, and a task its journal. A collection that has lost its stream or task takes space too,
+	// so it must not be hidden.
+	described := map[string]bool{}
+	for _, t := range row.GetTimers() {
+		if id := t.GetId(); id.IsStream() {
+			described[wire.StreamList(id.GetKey())] = true
+		} else if id.IsTask() {
+			described[wire.Journal(id.GetName(), id.GetKey())] = true
 		}
-		if !slices.ContainsFunc(row.GetTimers(), isListOf) {
+	}
+	for _, l := range row.GetCollections() {
+		if !described[l.GetName()] {
 			c.Collections = append(c.Collections, collectionInfo(l))
 		}
 	}
 	for _, k := range worker.ListKept(row) {
-		c.Failures = append(c.Failures, failureInfo(k))
+		c.Failures = append(c.Failures, failureInfo(k, row))
 	}
 	for _, key := range state[:min(len(state), admin.SessionKeysMax)] {
 		c.Keys = append(c.Keys, admin.KeySize{Key: key.GetKey(), Bytes: len(key.GetValue())})
 	}
 	for _, a := range row.GetTimers() {
-		if a.GetId().IsStream() {
+		switch id, progress := a.GetId(), a.GetState(); {
+		case id.IsStream():
 			c.Streams = append(c.Streams, streamInfo(a, row.GetCollections()))
-			continue
+		case id.IsTask():
+			c.Tasks = append(c.Tasks, taskInfo(a, nowUS, nodeName))
+		case a.KeepsFailure() && progress.GetEveryUs() == 0: // it is never due
+		default:
+			c.Alarms = append(c.Alarms, admin.AlarmInfo{
+				Name:     id.Label(),
+				DueInUS:  int64(a.GetDueUs()) - int64(nowUS),
+				EveryUS:  progress.GetEveryUs(),
+				Bytes:    len(a.GetPayload()),
+				Failures: progress.GetFailures(),
+			})
 		}
-		progress, id, isTask := a.GetState(), a.GetId(), a.GetId().IsTask()
-		dueIn, bytes := int64(a.GetDueUs())-int64(nowUS), len(a.GetPayload())
-		if !isTask && a.KeepsFailure() && progress.GetEveryUs() == 0 {
-			continue // it is never due
-		}
-		if !isTask {
-			c.Alarms = append(
-				c.Alarms,
-				admin.AlarmInfo{
-					Name:     id.Label(),
-					DueInUS:  dueIn,
-					EveryUS:  progress.GetEveryUs(),
-					Bytes:    bytes,
-					Failures: progress.GetFailures(),
-				},
-			)
-			continue
-		}
-		info := admin.TaskInfo{
-			Name:     id.GetName(),
-			Key:      id.GetKey(),
-			State:    admin.TaskWaiting,
-			Attempts: progress.GetAttempts(),
-			DueInUS:  dueIn,
-			Bytes:    bytes,
-		}
-		if a.KeepsFailure() {
-			info.State, info.DueInUS = admin.TaskKept, 0
-		} else if progress.GetResult() != nil {
-			info.State = admin.TaskEnded
-		} else if runner := a.GetAttempt().GetRunner(); runner != nil {
-			info.State, info.Node = admin.TaskRunning, nodeName(runner.GetWorker())
-		}
-		c.Tasks = append(c.Tasks, info)
 	}
 	return c
 }

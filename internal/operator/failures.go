@@ -26,7 +26,19 @@ var outcomeNames = [...]string{
 	backend.PassedToHook: admin.OutcomeHook, backend.Discarded: admin.OutcomeDiscarded,
 }
 
-func failureInfo(k worker.Kept) admin.FailureInfo {
+// outcomeName returns the value of admin.FailureOutcome.Outcome for a request that has not failed.
+func outcomeName(f admin.FailureInfo, how backend.Resolution) string {
+	switch isHeld := f.Kind == admin.FailureOfHeldTask; {
+	case isHeld && how == backend.Applied:
+		return admin.OutcomeScheduled
+	case isHeld && how == backend.Discarded:
+		return admin.OutcomeEnded
+	}
+	return outcomeNames[how]
+}
+
+// failureInfo describes a failure that the session in row keeps.
+func failureInfo(k worker.Kept, row *wire.SessionRow) admin.FailureInfo {
 	info := admin.FailureInfo{
 		ID: fmt.Sprintf("%016x", k.GetCause()), Kind: admin.FailureOfAlarm, Name: k.Timer.Label(), At: time.UnixMicro(k.GetWallUs()).UTC(),
 		Code: k.GetError().GetCode().Label(), Message: k.GetError().GetMessage(), Later: k.GetLater(),
@@ -35,6 +47,10 @@ func failureInfo(k worker.Kept) admin.FailureInfo {
 		info.Kind, info.Name, info.Key = admin.FailureOfResult, k.Timer.GetName(), k.Timer.GetKey()
 	} else if k.GetTo() != "" {
 		info.Kind, info.Name, info.To = admin.FailureOfMessage, k.GetMethod(), k.GetTo()
+	}
+	if slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool { return t.IsHeld() && t.GetId().Equal(k.Timer) }) {
+		info.Kind = admin.FailureOfHeldTask
+		info.Later = 0 // it counts the task's tries, only to space them
 	}
 	return info
 }
@@ -52,7 +68,7 @@ func (o *Operator) resolveFailures(
 		outcomes := []admin.FailureOutcome{}
 		selected := slices.DeleteFunc(
 			worker.ListKept(row),
-			func(k worker.Kept) bool { return req.Failure != "" && failureInfo(k).ID != req.Failure },
+			func(k worker.Kept) bool { return req.Failure != "" && failureInfo(k, row).ID != req.Failure },
 		)
 		switch {
 		case len(selected) == 0 && req.Failure != "":
@@ -73,7 +89,8 @@ func (o *Operator) resolveFailures(
 			timed, cancel := context.WithTimeout(ctx, resolveTime)
 			how, err := resolve(o.cfg.Failures, timed, req.ID, k)
 			cancel()
-			out := admin.FailureOutcome{Session: req.ID, Failure: failureInfo(k), Outcome: outcomeNames[how]}
+			info := failureInfo(k, row)
+			out := admin.FailureOutcome{Session: req.ID, Failure: info, Outcome: outcomeName(info, how)}
 			if err != nil {
 				out.Outcome, out.Error = admin.OutcomeFailed, err.Error()
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]admin.SessionInfo, error) {
@@ -122,6 +123,15 @@ func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 
 // loadSession catches up with the log, and returns a session and the current log time.
 func (o *Operator) loadSession(ctx context.Context, id string) (row *wire.SessionRow, sum store.Summary, now uint64, err error) {
+	return o.loadSessionAnd(ctx, id, func(*store.Reader) {})
+}
+
+// loadSessionAnd is like loadSession. If the session exists, it also calls readMore with the state that has the row.
+func (o *Operator) loadSessionAnd(
+	ctx context.Context,
+	id string,
+	readMore func(*store.Reader),
+) (row *wire.SessionRow, sum store.Summary, now uint64, err error) {
 	if err := wire.CheckSessionID(id); err != nil {
 		return nil, sum, 0, err
 	}
@@ -134,6 +144,9 @@ func (o *Operator) loadSession(ctx context.Context, id string) (row *wire.Sessio
 		sum, _ = st.Session(id)
 		now = st.TimeUS()
 		gone = st.Location(id).GetGone()
+		if row != nil {
+			readMore(st)
+		}
 	})
 	if row == nil {
 		return nil, sum, 0, wire.Errorf(gone, "there is no session %q", id)
@@ -142,10 +155,12 @@ func (o *Operator) loadSession(ctx context.Context, id string) (row *wire.Sessio
 }
 
 func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin.SessionInfo, error) {
-	row, sum, now, err := o.loadSession(ctx, ref.ID)
+	var view state.View // for the journals, because reading a view delays no entry
+	row, sum, now, err := o.loadSessionAnd(ctx, ref.ID, func(st *store.Reader) { view = st.View() })
 	if err != nil {
 		return admin.SessionInfo{}, err
 	}
+	defer view.Close()
 	i := o.sessionInfo(sum, now)
 	i.Cell = o.cells.ownName()
 	var last *wire.ClientWindow
@@ -161,7 +176,7 @@ func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin
 		i.Clients = append(i.Clients, hex.EncodeToString(a.GetClient()))
 		i.ClientIdentities = append(i.ClientIdentities, identityOf(row, string(a.GetClient())))
 	}
-	return i, nil
+	return i, addSteps(i.Contents.Tasks, view.Session(ref.ID))
 }
 
 // stateDigest hashes a session's keys and values.

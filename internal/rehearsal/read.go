@@ -89,7 +89,7 @@ func readSession(ctx context.Context, a *admin.Client, id string) (Counts, error
 		return Counts{}, err
 	}
 	read := Counts{Sessions: 1, Bytes: sizeOf(content.Keys)}
-	for _, collection := range info.Contents.Collections {
+	for _, collection := range info.Contents.AllCollections() {
 		items, err := readCollection(ctx, a, id, collection)
 		if err != nil {
 			return Counts{}, err

@@ -27,7 +27,7 @@ func (x *exchange) serveCollections() error {
 		return wire.Errorf(wire.Code_INTERNAL, "the owner's description of the collections is invalid: %w", err)
 	}
 	for _, l := range page.GetCollections() {
-		if wire.IsStreamList(l.GetName()) {
+		if wire.IsStreamList(l.GetName()) || wire.IsJournal(l.GetName()) {
 			continue
 		}
 		kind := "map"

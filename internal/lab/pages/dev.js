@@ -169,7 +169,8 @@ async function showSession() {
       '',
       tasks,
       ['Name', t => [ownName(t.name), ' ', name(t.key)]],
-      ['State', t => t.state],
+      ['State', t => [t.state, !!t.waits_for && [' for ', name(t.waits_for)]]],
+      ['Steps', t => (t.steps ?? []).map(s => `${s.name} (${words(s.outcome)})`).join(', ')],
       ['Attempts', t => t.attempts, 'number'],
     ),
     part(

@@ -22,11 +22,11 @@ var (
 	)
 	metricKept = newMetricDesc(
 		"failures_kept",
-		"Alarms, results of tasks and returned messages that wait for an operator in the cluster, as this node has applied it.",
+		"Alarms, results of tasks, returned messages and held tasks that wait for an operator in the cluster, as this node has applied it.",
 	)
 	metricAttempts = newMetricDesc(
 		"task_attempts_total",
-		"Attempts of tasks: ok, retried, failed or superseded on this node, or found lost by it.",
+		"Attempts of tasks: ok, retried, failed, superseded, waited or held on this node, or found lost by it.",
 		"outcome",
 	)
 	metricTasks          = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
@@ -93,6 +93,8 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricAttempts, tasks.Retried, "retried")
 	to.counter(metricAttempts, tasks.Failed, "failed")
 	to.counter(metricAttempts, tasks.Superseded, "superseded")
+	to.counter(metricAttempts, tasks.Waited, "waited")
+	to.counter(metricAttempts, tasks.Held, "held")
 	to.counter(metricAttempts, count(worker.TaskLost), "lost")
 	to.gauge(metricTasks, float64(tasks.Running))
 	to.counter(metricTasksPostponed, tasks.Postponed)

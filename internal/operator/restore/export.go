@@ -49,6 +49,7 @@ func (x *Extract) export(doc *document, s *Session) error {
 		}
 		for _, t := range page.GetTimers() {
 			doc.add(datum{Kind: "timer", Key: t.GetId().Label()}, t.GetPayload())
+			doc.noteTask(t.GetId())
 		}
 		doc.addListing(page.GetListing().JSON())
 		for _, item := range page.GetCollection().GetItems() {
@@ -84,7 +85,10 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 		doc.add(datum{Kind: "timer", Key: t.Key}, t.Value)
 	}
 	doc.addListing(first.Listing)
-	for _, l := range info.Contents.Collections {
+	for _, t := range info.Contents.Tasks {
+		doc.noteTask(wire.TaskTimer(t.Name, t.Key))
+	}
+	for _, l := range info.Contents.AllCollections() {
 		for req, more := (admin.ItemsRequest{ID: id, Collection: l.Name}), true; more; {
 			page, err := a.ReadItems(ctx, req)
 			if wire.CodeOf(err) == wire.Code_KEY_NOT_FOUND { // it was cleared meanwhile
@@ -115,6 +119,7 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 type datum struct {
 	Kind       string `json:"kind"`
 	Collection string `json:"collection,omitempty"`
+	Task       string `json:"task,omitempty"` // the key of the task's timer, if the collection is that task's journal
 	Key        string `json:"key"`
 }
 
@@ -124,15 +129,24 @@ type document struct {
 	err       error  // the first error of w
 	lineBreak string // precedes each value
 	separator string
+	tasks     map[string]string // the labels of the session's tasks, by the names of their journals
 }
 
 func beginDocument(w *bufio.Writer, id, identity, lineBreak string) *document {
-	d := &document{w: w, lineBreak: lineBreak}
+	d := &document{w: w, lineBreak: lineBreak, tasks: map[string]string{}}
 	_, d.err = fmt.Fprintf(w, `{"id":%s,"identity":%s,"data":[`, encodeJSON(id), encodeJSON(identity))
 	return d
 }
 
+// noteTask makes the later items of a task's journal name the task. It ignores other timers.
+func (d *document) noteTask(id *wire.TimerID) {
+	if id.IsTask() {
+		d.tasks[wire.Journal(id.GetName(), id.GetKey())] = id.Label()
+	}
+}
+
 func (d *document) add(v datum, value []byte) {
+	v.Task = d.tasks[v.Collection]
 	names := bytes.TrimSuffix(encodeJSON(v), []byte("}"))
 	field, encoded := encodeValue(value)
 	_, d.err = fmt.Fprintf(d.w, `%s%s%s,"%s":%s}`, d.separator, d.lineBreak, names, field, encoded)

@@ -7,6 +7,7 @@ package restore
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"io"
 	"iter"
 	"slices"
@@ -172,6 +173,26 @@ func (x *Extract) eachPage(s *Session, visit func(*wire.RestorePage) error) erro
 		}
 	}
 	return nil
+}
+
+// listWaits returns the waits in which the tasks of a session are.
+func (x *Extract) listWaits(s *Session) (waits []Wait, _ error) {
+	errPastTimers := errors.New("the remaining pages have only items")
+	err := x.eachPage(s, func(page *wire.RestorePage) error {
+		for _, t := range page.GetTimers() {
+			if key := t.GetState().GetWaiting(); key != "" {
+				waits = append(waits, Wait{Task: t.GetId().GetName(), Key: t.GetId().GetKey(), Name: wire.StepName(key)})
+			}
+		}
+		if page.GetCollection() != nil {
+			return errPastTimers
+		}
+		return nil
+	})
+	if err == errPastTimers {
+		err = nil
+	}
+	return waits, err
 }
 
 // collector cuts the matching sessions into pages. It implements state.SessionVisitor.

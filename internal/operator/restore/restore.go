@@ -52,10 +52,19 @@ type Outcome struct {
 	Keys   int    `json:"keys"`
 	Items  int    `json:"items"`
 	Timers int    `json:"alarms_and_tasks"`
+	// DroppedWaits has the waits of the tasks that are left out because Options.Timers is not set.
+	DroppedWaits []Wait `json:"dropped_waits,omitempty"`
 	// UndoIndex is the last log index at which the replaced session existed, if the cluster has a continuous backup. UndoCell
 	// names that log's cell, if the cluster has several.
 	UndoIndex uint64 `json:"undo_index,omitempty"`
 	UndoCell  string `json:"undo_cell,omitempty"`
+}
+
+// Wait names a wait or a sleep in which a task was at the time of the backup.
+type Wait struct {
+	Task string `json:"task"`
+	Key  string `json:"key"` // of the task
+	Name string `json:"name"`
 }
 
 // Restorer restores the sessions of an Extract, one at a time.
@@ -75,6 +84,12 @@ func NewRestorer(from *Extract, to *admin.Client, o Options) *Restorer {
 // the outcome is unknown. See admin.Client.BeginRestore for the errors.
 func (r *Restorer) Restore(ctx context.Context, s *Session, id string) (Outcome, error) {
 	out := Outcome{ID: id, From: s.ID, DryRun: r.options.DryRun, Bytes: s.Bytes, Keys: s.Keys, Items: s.Items, Timers: s.Timers}
+	if !r.options.Timers && s.Timers > 0 {
+		var err error
+		if out.DroppedWaits, err = r.from.listWaits(s); err != nil {
+			return out, err
+		}
+	}
 	secret, req := make([]byte, wire.SecretBytes), s.RestoreRequest
 	req.ID, req.Nonce, req.Overwrite, req.DryRun = id, make([]byte, wire.IDBytes), r.options.Overwrite, r.options.DryRun
 	rand.Read(secret)
@@ -173,8 +188,8 @@ func (r *Restorer) sendPages(ctx context.Context, s *Session, ref admin.RestoreR
 	return pages, err
 }
 
-// convertTimers removes the timers that are not restored, with the lists of their tasks and streams. The others keep their time of
-// day and their cause, from which idempotency keys derive.
+// convertTimers removes the timers that are not restored, with the outputs and journals of their tasks and the lists of
+// their streams. The others keep their time of day and their cause, from which idempotency keys derive.
 func (r *Restorer) convertTimers(page *wire.RestorePage, saved *savedTime) {
 	if !r.options.Timers && wire.IsInternalList(page.GetCollection().GetName()) {
 		page.Collection = nil

@@ -99,6 +99,45 @@ const failuresCard = failures =>
     ),
   )
 
+function taskState(t) {
+  const tone = { running: 'good', held: 'bad', kept: 'bad' }[t.state] ?? 'dim'
+  return [badge(tone, t.state), ' ', span('dim', taskDetail(t))]
+}
+
+function taskDetail(t) {
+  if (t.state === 'kept') return ''
+  if (t.state === 'held') return `because ${t.hold_reason}`
+  if (t.waits_for) return ['for ', name(t.waits_for), ', which times out ', dueIn(t.due_in_us)]
+  return t.node ? `on ${t.node}` : ['due ', dueIn(t.due_in_us)]
+}
+
+/** Shows the steps and waits of the tasks that have some. */
+function stepsCard(tasks) {
+  const rows = tasks.flatMap(task => (task.steps ?? []).map(step => ({ task, step })))
+  const total = tasks.reduce((sum, t) => sum + (t.journal?.items ?? 0), 0)
+  const tones = { done: 'good', resolved: 'good', failed: 'bad' }
+  return (
+    total > 0 &&
+    card(
+      'Steps',
+      total > rows.length ? `the last ${count(rows.length)} of ${count(total)}` : 'values are not shown',
+      table(
+        rows,
+        '',
+        ['Task', ({ task }) => [name(task.name), !!task.key && [' ', name(task.key)]]],
+        ['Step', ({ step }) => [span('dim', `${step.number}. ${step.kind} `), name(step.name)]],
+        [
+          'Outcome',
+          ({ step }) => [
+            badge(tones[step.outcome] ?? 'dim', words(step.outcome)),
+            !!step.code && [' ', name(step.code)],
+          ],
+        ],
+      ),
+    )
+  )
+}
+
 function contentCards(contents, { clients, total, unreachable }) {
   const { keys, key_count: keyCount, collections, alarms, tasks, streams } = contents
   return html(
@@ -153,17 +192,11 @@ function contentCards(contents, { clients, total, unreachable }) {
         'No tasks.',
         ['Task', t => name(t.name)],
         ['Key', t => nameOr(t.key, '–')],
-        [
-          'State',
-          t => [
-            badge({ running: 'good', kept: 'bad' }[t.state] ?? 'dim', t.state),
-            ' ',
-            t.state !== 'kept' && span('dim', t.node ? `on ${t.node}` : ['due ', dueIn(t.due_in_us)]),
-          ],
-        ],
+        ['State', taskState],
         ['Attempts', t => t.attempts, 'number'],
       ),
     ),
+    stepsCard(tasks),
     streams?.length > 0 &&
       card(
         'Streams',
