@@ -281,6 +281,7 @@ func TestUpgrade(t *testing.T) {
 	release, next, src := buildBoth(t)
 	t.Run("under load", func(t *testing.T) { upgradeAndGrow(t, release, next, src) })
 	t.Run("apps", func(t *testing.T) { upgradeWithApps(t, release, next, src) })
+	t.Run("tasks", func(t *testing.T) { upgradeWithTasks(t, src) })
 	t.Run("backups", func(t *testing.T) { upgradeWithBackups(t, release, next) })
 	t.Run("exhausted budget", func(t *testing.T) { upgradeWithExhaustedBudget(t, release, next) })
 	t.Run("low disk", func(t *testing.T) { upgradeWithLowDisk(t, release, next) })
