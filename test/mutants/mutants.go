@@ -43,7 +43,7 @@ type Mutant struct {
 }
 
 // All lists the mutants.
-var All = slices.Concat(sessionMutants, streamMutants, clusterMutants, regressions)
+var All = slices.Concat(sessionMutants, streamMutants, workflowMutants, clusterMutants, regressions)
 
 // EnvRun is the environment variable that selects mutants: "1" for all, or a list of names with commas.
 const EnvRun = "BATON_MUTANTS"

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -36,14 +37,14 @@ func (s *stage) saveCell(name string) []byte {
 }
 
 // restoreCell replaces a cell's machines by new ones, the first of which has the saved state, as a restore writes it.
-// It does not start them.
+// It does not start them. A cluster's only cell becomes a new cluster.
 func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	s.note("restore the cell %s", name)
 	lost := s.machinesOf(name)
 	for _, m := range lost {
 		m.stop(false)
 	}
-	added := s.planCell(name + "-restored")
+	added := s.planCell(cmp.Or(name, "first") + "-restored")
 	for _, m := range added {
 		m.cell = name
 	}
@@ -63,7 +64,10 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 		backup.ReadArchive(bytes.NewReader(saved), func(_ backup.Info, r io.Reader) error { return fsm.ReadSnapshot(r, draft.Store()) }),
 	)
 	now := first.clock.Wall().UnixMicro()
-	recovery := store.Recovery{ClusterID: draft.Store().Cluster().GetClusterId(), Floor: uint64(now), WallUS: now}
+	recovery := store.Recovery{Floor: uint64(now), WallUS: now}
+	if draft.Store().Cells().Enabled() {
+		recovery.ClusterID = draft.Store().Cluster().GetClusterId()
+	}
 	rig.Must(s.t, dir.Restore(draft, first.name, first.mgmt(), recovery, func(clusterID []byte, generation uint64) ([]byte, error) {
 		return identity.NewRoot(clusterID, generation, rand.Reader)
 	}))

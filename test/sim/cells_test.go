@@ -111,6 +111,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		s.loadWhispers()
 		s.loadListings()
 		talks := s.loadTalks(4)
+		workflows := s.loadWorkflows(3)
 		added := slices.Concat(s.planCell("b"), s.planCell("c"))
 		probes.start(s)
 		trouble := &handoffNemesis{
@@ -130,7 +131,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		defer stop()
 		var movers sync.WaitGroup
 		if faulty {
-			s.move(ctx, slices.Concat(accountIDs, probes.watched, talks.Sessions), rand.New(rand.NewPCG(seed, 4)), &movers)
+			s.move(ctx, slices.Concat(accountIDs, probes.watched, talks.Sessions, workflows.ids), rand.New(rand.NewPCG(seed, 4)), &movers)
 		}
 		trouble.delayBetweenCells(10 * time.Millisecond)
 		s.startAll(added)
@@ -159,6 +160,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		s.settle(nil, s.admin, ledgers, secrets)
 		counts := s.settleBank(accounts)
 		streams := s.settleTalks(talks, s.admin)
+		workflows.settle(s.admin)
 		r := s.result(ledgers)
 		r.Messages, r.Closed = streams.Taken+streams.Received, streams.Closed
 		t.Logf("%v; bank %+v; %v", r, counts, probes)

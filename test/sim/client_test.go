@@ -45,18 +45,22 @@ func (w *world) ring(tx *server.Tx, name string, payload []byte) error {
 	if _, err := fmt.Sscan(string(payload), &set, &after); err != nil {
 		return err
 	}
-	const clockKept = 5 * time.Second // for so long a node goes by its own clock
-	earliest := float64(after)*(1-2*driftMax) - 2*driftMax*float64(clockKept)
-	if w.trueRates {
-		earliest = float64(after) - float64(10*time.Microsecond) // log time is rounded to microseconds
-	}
-	if passed := time.Now().UnixNano() - set; float64(passed) < earliest {
+	if passed := time.Now().UnixNano() - set; time.Duration(passed) < w.earliest(time.Duration(after)) {
 		w.violation("%s: alarm %s runs after %v instead of %v", tx.Session(), name, time.Duration(passed), time.Duration(after))
 	}
 	if !tx.Delete(alarmPrefix + name) {
 		w.violation("%s: alarm %s runs again", tx.Session(), name)
 	}
 	return nil
+}
+
+// earliest returns the least time after which a timer with the given delay may be due.
+func (w *world) earliest(delay time.Duration) time.Duration {
+	if w.trueRates {
+		return delay - 10*time.Microsecond // log time is rounded to microseconds
+	}
+	const clockKept = 5 * time.Second // for so long a node goes by its own clock
+	return time.Duration(float64(delay)*(1-2*driftMax) - 2*driftMax*float64(clockKept))
 }
 
 // application counts, and pushes each new count to all clients of the session.
@@ -95,6 +99,7 @@ func (w *world) application() *server.Mux {
 	w.handleCreation(m)
 	bank.Register(m, w.ring)
 	talk.Register(m)
+	registerWorkflows(m, w.workflows)
 	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
 		count, _ := v.Get(counterKey)
 		return count, nil

@@ -5,7 +5,7 @@
 // state who is at their ends, clients' frames travel as messages by QUIC's rules;
 // all above is the same code. It is calm most of the time, so it runs many more
 // hours. Seeds, clients, ledgers, faults, disks and checks are shared. Clients use
-// sessions, streams, and Redis keys at each node and through an agent.
+// sessions, streams, workflows, and Redis keys at each node and through an agent.
 //
 // The disks lose what was not synced, tear it, hang, fail, are full and rot; the
 // product's own log runs on them (raftlog.WALDisk), segments and all. Its metadata

@@ -44,6 +44,8 @@ type result struct {
 
 	Messages uint64         // of streams, in both directions
 	Closed   map[string]int // streams, by why
+
+	Workflows map[string]int // how they have ended, and their answers
 }
 
 // resultMark begins the line in which a seed's process prints its result.
@@ -51,6 +53,7 @@ const resultMark = "sim-result "
 
 func (w *world) result(ledgers map[string]*ledger) result {
 	r := result{Hours: time.Since(w.start).Hours(), Faults: map[string]int{}, Failed: map[string]int{}}
+	r.Workflows = w.workflows.copyCounts()
 	for _, l := range ledgers {
 		r.Ops += l.calls + l.reads
 		for k, n := range l.errs {
@@ -77,7 +80,7 @@ func (r *result) add(o result) {
 	for _, sum := range []struct {
 		to *map[string]int
 		of map[string]int
-	}{{&r.Faults, o.Faults}, {&r.Failed, o.Failed}, {&r.Closed, o.Closed}} {
+	}{{&r.Faults, o.Faults}, {&r.Failed, o.Failed}, {&r.Closed, o.Closed}, {&r.Workflows, o.Workflows}} {
 		if *sum.to == nil {
 			*sum.to = map[string]int{}
 		}
@@ -93,7 +96,7 @@ func (r result) String() string {
 		n += r.Faults[k]
 	}
 	return fmt.Sprintf(
-		"%.2f virtual hours, %d operations, %d Redis commands, %d moves, %d faults %v, failed %v; %d messages of streams, closed %v",
+		"%.2f virtual hours, %d operations, %d Redis commands, %d moves, %d faults %v, failed %v; %d messages of streams, closed %v; workflows %v",
 		r.Hours,
 		r.Ops,
 		r.KeyOps,
@@ -103,6 +106,7 @@ func (r result) String() string {
 		r.Failed,
 		r.Messages,
 		r.Closed,
+		r.Workflows,
 	)
 }
 

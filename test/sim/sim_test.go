@@ -28,6 +28,8 @@ const (
 	accountsCount, accountPeriod = 3, 10 * time.Second
 	// talksCount sessions of package talk have the streams.
 	talksCount = 2
+	// workflowsCount sessions each run one random workflow after the other.
+	workflowsCount = 2
 	// forming is time enough for the first nodes to form a cluster.
 	forming = 10 * time.Second
 )
@@ -66,7 +68,8 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 		[]string{w.loadDoor(), w.loadCreations(), w.loadWhispers(), w.loadRestores(a)},
 	)
 	talks := w.loadTalks(talksCount)
-	ids = append(ids, talks.Sessions...)
+	workflows := w.loadWorkflows(workflowsCount)
+	ids = slices.Concat(ids, talks.Sessions, workflows.ids)
 
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup
@@ -85,6 +88,7 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 		keys.settle()
 		w.settleBank(accounts)
 		streams = w.settleTalks(talks, a)
+		workflows.settle(a)
 	}
 
 	for _, v := range w.violate {

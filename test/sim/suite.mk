@@ -1,5 +1,5 @@
 CHECK += check-sim
-SOAK += sim test-blockages sim-streams sim-cells sim-archive test-zones
+SOAK += sim test-blockages sim-streams sim-workflows sim-cells sim-archive test-zones
 BENCHMARKS += sim-scale
 
 # New seeds each time, unless they are given; each runs for HOURS. Both grades run
@@ -27,6 +27,10 @@ test-blockages: ## each node and each link is blocked, in each direction and on 
 .PHONY: sim-streams
 sim-streams: ## streams run to their end after each fault of the simulation, which comes together with moves, and after absences and restores; SEEDS=…
 	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run '^TestStreams' ./test/sim
+
+.PHONY: sim-workflows
+sim-workflows: ## random workflows through each fault of the simulation, handoffs between cells, and restores of sessions and of the cluster; SEEDS=…
+	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run '^Test(Workflows|Waits)' ./test/sim
 
 .PHONY: sim-cells
 sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step, and a cell is restored; SEEDS=…

@@ -34,6 +34,9 @@ type world struct {
 	machines  []*machine
 	clients   []*client
 	jobs      sync.WaitGroup
+	ctx       context.Context // ends when the world closes
+	cancel    context.CancelFunc
+	workflows *workflowModel
 	trueRates bool // all clocks run at the true rate, so no alarm may be early
 	realFiles bool // the nodes use realFiles, and not their platters
 	// confirmMove is the ConfirmMove of the nodes that start from now on.
@@ -61,6 +64,8 @@ func newWorld(t *testing.T, seed uint64, g grade, dog *watchdog) *world {
 		t: t, seed: seed, grade: g, start: time.Now(), rng: rand.New(rand.NewPCG(seed, 1)), net: newNetwork(seed),
 		dir: t.TempDir(), faults: map[string]int{}, dog: dog,
 	}
+	w.ctx, w.cancel = context.WithCancel(context.Background())
+	w.workflows = newWorkflowModel(w)
 	w.weather = weather{storm: true, change: make(chan struct{})}
 	w.profile, w.lease = g.draw(rand.New(rand.NewPCG(seed, 6)))
 	rig.Must(t, pki.Init(w.pki()))
@@ -259,6 +264,7 @@ func (w *world) undrain(a *admin.Client, node string) {
 
 // close ends everything that lives in the bubble.
 func (w *world) close() {
+	w.cancel()
 	for _, c := range w.clients {
 		c.close()
 	}
