@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 
 	"github.com/baton-cluster/baton/server"
@@ -30,9 +31,11 @@ func TestStoppingNodeWaitsForOneStep(t *testing.T) {
 	steps, ended := make(chan string, 4), make(chan error, 1)
 	stopping, noteStopping := context.WithCancel(ctx)
 	defer noteStopping()
+	var attempts atomic.Int64
 	newConfig := func(dir string) server.Config {
 		mux := server.NewMux()
 		flow := server.Task(mux, "flow", func(task *server.TaskCtx, _ int) (_ int, err error) {
+			attempts.Add(1)
 			for _, name := range []string{"first", "second"} {
 				_, err = server.Step(task, name, func(context.Context, string) (int, error) {
 					steps <- name
@@ -60,8 +63,8 @@ func TestStoppingNodeWaitsForOneStep(t *testing.T) {
 	rig.Must(t, err)
 	<-steps
 	rig.Must(t, node.Shutdown(ctx))
-	if len(steps) != 0 {
-		t.Fatalf("the stopping node has begun the step %q", <-steps)
+	if len(steps) != 0 || attempts.Load() != 1 {
+		t.Fatalf("the stopping node has begun %d further steps and %d further attempts", len(steps), attempts.Load()-1)
 	}
 
 	node, err = server.Open(ctx, newConfig(dir))
