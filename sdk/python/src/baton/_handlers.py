@@ -75,7 +75,7 @@ class Handler:
     def __init__(self, function: Function, name: str | None, options: Message, *, takes_stream: bool = False) -> None:
         check_async(function)
         self.function, self.name = function, name or function.__name__
-        self.quoted_name = check_name("handler", self.name)
+        check_name("handler", self.name)
         #: Its entry in the message hello.
         self.options = options
         #: The `done` handler of a task.

@@ -4,8 +4,8 @@ import { join, randomBytes, toBytes, toHex, toText } from '../client/bytes.js'
 
 export const fileBytesMax = 32 << 20
 /** The files of one message of a user, or of one chunk. */
-export const filesMax = 64
-export const filesBytesMax = 64 << 20
+const filesMax = 64
+const filesBytesMax = 64 << 20
 /** It is a multiple of three, so a file's base64 is that of its pieces. */
 export const pieceBytes = 384 << 10
 /** An item, and the rest of a call around it, fit a value. */

@@ -57,10 +57,6 @@ export class Operations {
   }
   readonly #closings = new Map<string, Closing>()
 
-  get count(): number {
-    return this.#list.length + this.#closings.size
-  }
-
   /** Reports whether the payload was sent before, so that another send adds no `encodedBytes`. */
   has({ field, content }: Payload): boolean {
     return this.#indexes[field].has(content)

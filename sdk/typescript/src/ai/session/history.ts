@@ -98,15 +98,6 @@ export async function readContent(
   return { items: items.slice(items.length - (end - from)), more }
 }
 
-export async function readAllContent(history: ChatReaders, number: number, from = 0): Promise<any[]> {
-  let all: any[] = []
-  for (;;) {
-    const { items, more } = await readContent(history, number, from + all.length)
-    all = all.concat(items)
-    if (!more) return all
-  }
-}
-
 /** Returns the chunks from the index `from` on that the task has emitted. It reads only the end of the output. */
 export async function readTail(output: ListReader<TaskOutput>, from: number): Promise<Chunk[]> {
   let tail: Chunk[] = []
