@@ -135,7 +135,7 @@ type loginClock struct {
 }
 
 func (c loginClock) AfterFunc(d time.Duration, f func()) env.Timer {
-	if d == LoginTimeoutDefault {
+	if d == LoginTimeout {
 		c.deadlines <- f
 		d = time.Hour
 	}

@@ -207,10 +207,10 @@ func (s *Server) serveStreams(c *serverConn, w writer) {
 }
 
 // serveUntilLogin serves the streams that a connection opens before its first login. It closes a connection that takes longer
-// than ServerConfig.LoginTimeout.
+// than LoginTimeout.
 func (s *Server) serveUntilLogin(c *serverConn, w writer) {
 	defer context.AfterFunc(s.ctx, c.endLoginWait)()
-	deadline := s.cfg.Clock.AfterFunc(s.cfg.LoginTimeout, func() {
+	deadline := s.cfg.Clock.AfterFunc(LoginTimeout, func() {
 		if !c.trusted.Load() {
 			_ = c.qc.CloseWithError(quic.ApplicationErrorCode(wire.Code_DEADLINE_EXCEEDED), "no client of this connection has logged in")
 		}

@@ -46,8 +46,8 @@ const (
 	// FirstFrameTimeoutDefault is how long a client may take to send a stream's
 	// first frame.
 	FirstFrameTimeoutDefault = 5 * time.Second
-	// LoginTimeoutDefault is how long a connection may stay open before its first login.
-	LoginTimeoutDefault = 15 * time.Second
+	// LoginTimeout is how long a connection may stay open before its first login.
+	LoginTimeout = 15 * time.Second
 	// ByeTimeoutDefault is how long a client may take to acknowledge the end of a
 	// stream when the server closes, and byeTimeouts times as long otherwise.
 	ByeTimeoutDefault = 2 * time.Second
@@ -109,7 +109,6 @@ type ServerConfig struct {
 	QueueBytesMax           int // per stream
 	IdleTimeout             time.Duration
 	FirstFrameTimeout       time.Duration
-	LoginTimeout            time.Duration
 	ByeTimeout              time.Duration
 	RelayDialTimeout        time.Duration
 }
@@ -158,7 +157,6 @@ func (c ServerConfig) withDefaults() (ServerConfig, error) {
 		defaultTo("QueueBytesMax", &c.QueueBytesMax, QueueBytesMaxDefault),
 		defaultTo("IdleTimeout", &c.IdleTimeout, IdleTimeoutDefault),
 		defaultTo("FirstFrameTimeout", &c.FirstFrameTimeout, FirstFrameTimeoutDefault),
-		defaultTo("LoginTimeout", &c.LoginTimeout, LoginTimeoutDefault),
 		defaultTo("ByeTimeout", &c.ByeTimeout, ByeTimeoutDefault),
 		defaultTo("RelayDialTimeout", &c.RelayDialTimeout, DialTimeoutDefault),
 	)

@@ -9,7 +9,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	mrand "math/rand/v2"
 	"net"
@@ -41,7 +40,6 @@ type ClientConfig struct {
 	TLS     *tls.Config // verifies the nodes' certificates; NextProtos is set by Dial
 	Network env.Network
 	Clock   env.Clock
-	Rand    io.Reader // secrets, ids, jitter; default crypto/rand
 	Log     *slog.Logger
 
 	RequestTimeout  time.Duration // for calls without a deadline
@@ -110,9 +108,6 @@ func (c ClientConfig) withDefaults() (ClientConfig, error) {
 	if c.Clock == nil {
 		c.Clock = env.OSClock{}
 	}
-	if c.Rand == nil {
-		c.Rand = rand.Reader
-	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
@@ -155,10 +150,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	var seed [32]byte
-	if _, err := io.ReadFull(cfg.Rand, seed[:]); err != nil {
-		return nil, fmt.Errorf("client: no randomness: %w", err)
-	}
+	seed := [32]byte(randomBytes(32))
 	socket, err := newSocket(cfg.Network)
 	if err != nil {
 		return nil, err
@@ -366,12 +358,10 @@ func (c *Client) jitter(d time.Duration) time.Duration {
 	return time.Duration(c.rng.Int64N(int64(max(1, d))))
 }
 
-func (c *Client) randomBytes(n int) ([]byte, error) {
+func randomBytes(n int) []byte {
 	b := make([]byte, n)
-	if _, err := io.ReadFull(c.cfg.Rand, b); err != nil {
-		return nil, fmt.Errorf("client: no randomness: %w", err)
-	}
-	return b, nil
+	_, _ = rand.Read(b) // it never returns an error
+	return b
 }
 
 // OpenOptions describe a session to be opened.
@@ -389,10 +379,7 @@ type OpenOptions struct {
 // BAD_REQUEST, WRONG_CLUSTER, WRONG_VERSION, SHUTTING_DOWN after Close. After a
 // DEADLINE_EXCEEDED the session may exist; Resume with the secret given.
 func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
-	nonce, err := c.randomBytes(wire.IDBytes)
-	if err != nil {
-		return nil, err
-	}
+	nonce := randomBytes(wire.IDBytes)
 	offers := 0
 	if o.ID == "" {
 		o.ID, offers = wire.GeneratedID(nonce), idOffersMax
@@ -407,9 +394,7 @@ func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 		return nil, badRequest("a TTL is %v to %v, or TTLNever, not %v", wire.TTLMin, wire.TTLMax, o.TTL)
 	}
 	if o.Secret == nil {
-		if o.Secret, err = c.randomBytes(wire.SecretBytes); err != nil {
-			return nil, err
-		}
+		o.Secret = randomBytes(wire.SecretBytes)
 	}
 	if len(o.Secret) != wire.SecretBytes {
 		return nil, wire.Errorf(wire.Code_BAD_SECRET, "a new session's secret has %d bytes, this one %d", wire.SecretBytes, len(o.Secret))
@@ -476,10 +461,7 @@ func (c *Client) Join(ctx context.Context, id string, o JoinOptions) (*Session, 
 // Create is Join for a new session of a type, whose id it generates. The nonce of that id is the secret of the client's
 // tab, which the node passes on to nobody.
 func (c *Client) Create(ctx context.Context, sessionType string) (*Session, error) {
-	nonce, err := c.randomBytes(wire.IDBytes)
-	if err != nil {
-		return nil, err
-	}
+	nonce := randomBytes(wire.IDBytes)
 	if sessionType == "" {
 		return nil, badRequest("name the type of the new session")
 	}

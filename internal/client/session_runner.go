@@ -85,10 +85,7 @@ func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, 
 	if err := wire.CheckSecret(secret); err != nil && !want.login {
 		return nil, err
 	}
-	instance, err := c.randomBytes(wire.IDBytes)
-	if err != nil {
-		return nil, err
-	}
+	instance := randomBytes(wire.IDBytes)
 	credentials, err := c.fetchCredentials(ctx, id)
 	if err != nil {
 		return nil, ctxerr.Wrap(ctx, err)

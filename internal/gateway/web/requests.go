@@ -67,7 +67,7 @@ func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuseForMemory(w, r)
 		return
 	}
-	if !s.isProxy && s.holding.IsStranger() && time.Since(s.since) > rpcnet.LoginTimeoutDefault {
+	if !s.isProxy && s.holding.IsStranger() && time.Since(s.since) > rpcnet.LoginTimeout {
 		w.Header().Set("Connection", "close") // with HTTP/2 this sends GOAWAY
 	}
 	r = r.WithContext(connlimit.NewContext(ctx, holding))
