@@ -79,14 +79,6 @@ func (st *Status) whyCellsUnhealthy(nodes int) string {
 	return strings.Join(why, "; ")
 }
 
-// LeaderOf returns the name of the leader of a node's cell, or "" if it has none.
-func (st *Status) LeaderOf(n NodeStatus) string {
-	if c := (CellsStatus{Cells: st.Cells}).Cell(n.Cell); c != nil {
-		return c.Leader
-	}
-	return st.Leader
-}
-
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, disk_full, snapshot_failed, no_leader, cut_off, not_committing, not_joined, no_lease, stalled,
 // certificate_expired, cell_removed, recovering and, only in a Status, behind, disk_low, no_app, no_handler,

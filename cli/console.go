@@ -165,7 +165,6 @@ func (con *console) colorize(w io.Writer, ansi, text string) string {
 const (
 	ansiGreen = "32"
 	ansiRed   = "31"
-	ansiDim   = "2"
 )
 
 // doneJSON is the output of commands that have no result other than success.

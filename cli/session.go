@@ -238,7 +238,7 @@ func newSessionGetCmd(con *console) *cobra.Command {
 		if err != nil || !direct {
 			return false, err
 		}
-		v, err := readKey(ctx, con, u, req)
+		v, err := readKey(ctx, u, req)
 		if err == nil {
 			show(v)
 		}

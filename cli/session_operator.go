@@ -84,7 +84,7 @@ func newSessionKeysCmd(con *console) *cobra.Command {
 }
 
 // readKey reads one key of a session through the admin API.
-func readKey(ctx context.Context, con *console, u *clientFlags, req admin.ReadRequest) (v baton.Value, err error) {
+func readKey(ctx context.Context, u *clientFlags, req admin.ReadRequest) (v baton.Value, err error) {
 	err = u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		c, err := a.ReadSession(ctx, req)
 		if err != nil {

@@ -20,9 +20,6 @@ func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connecti
 // UserConns returns the counters of the user port's connections.
 func (n *Node) UserConns() rpcnet.ServerStats { return n.server.Stats() }
 
-// Seal returns the newest key that connection states are sealed with, and its generation.
-func (n *Node) Seal() (generation uint64, key []byte) { return n.keys.Ring().Seal() }
-
 // HTTPConnsMax bounds the connections of the HTTP port.
 const HTTPConnsMax = monitor.ConnsMax
 

@@ -16,7 +16,6 @@ type (
 	Snapshot   = state.Snapshot
 	BackupPart = state.BackupPart
 	Event      = state.Event
-	EventKind  = state.EventKind
 	KeyEvent   = keyspace.Event
 )
 

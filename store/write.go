@@ -223,7 +223,7 @@ func (p *writePlan) checkSpace(tx *state.Tx, s *state.Session, c *wire.Write) wi
 		p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}
-	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(tx, c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
+	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
 		p.overdraft = true
 		return wire.Code_OK
 	}
@@ -247,7 +247,7 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 		}
 	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+state.RecordCharge(c.GetReply()), p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
-	case isDeletion(tx, c), c.GetNode().GetRefused():
+	case isDeletion(c), c.GetNode().GetRefused():
 	case tx.WouldExceedBudgets(grown+sent, p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
 	case tx.WouldExceedQuota(s, grown):
@@ -367,7 +367,7 @@ func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) 
 // cluster can be emptied (S9). A Write counts if it deletes keys or items or cancels timers, and neither stores
 // data nor sets a timer. A Write that closes its session counts whatever else it changes, unless it sends a
 // message.
-func isDeletion(tx *state.Tx, c *wire.Write) bool {
+func isDeletion(c *wire.Write) bool {
 	switch {
 	case deletesOnly(c):
 		return true

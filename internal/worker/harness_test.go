@@ -161,7 +161,6 @@ type world struct {
 	transfer func(next func(context.Context) (*wire.TransferResp, error), req *wire.TransferReq) (*wire.TransferResp, error)
 	block    chan struct{} // handlers of "block" wait for it
 	running  chan struct{} // and say so here
-	runs     sync.Map      // payload → times run, of "count"
 	// leases are what the workers hold, if anything.
 	leases leases
 	dead   string // the worker that seems dead

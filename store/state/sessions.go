@@ -235,10 +235,6 @@ func (s *Session) Bytes() int {
 // StateBytes returns the bytes of keys and timers, which wire.StateBytesMax bounds.
 func (s *Session) StateBytes() int { return s.stateBytes }
 
-// Life returns the values that distinguish this session from earlier and later sessions with the same id, and from its
-// own state before a recovery.
-func (s *Session) Life() wire.Life { return wire.Life{FirstEpoch: s.FirstEpoch, Recovery: s.Recovery} }
-
 // HasAttachedClient reports whether any client is attached.
 func (s *Session) HasAttachedClient() bool { return len(s.Attachments) > 0 }
 

@@ -12,13 +12,12 @@ import (
 // do not hold it for long.
 type View struct {
 	tables     *table.Reader
-	index      uint64
 	departures uint64 // the number of the current handoff to another cell; see handoffKey
 }
 
 // View returns the present state in constant time. The caller must close it.
 func (r *Reader) View() View {
-	return View{tables: r.tables.View(), index: r.Index(), departures: r.cell.GetDepartures()}
+	return View{tables: r.tables.View(), departures: r.cell.GetDepartures()}
 }
 
 // Close frees the view. Call it once; the view and its sessions must not be read afterwards.
@@ -27,9 +26,6 @@ func (v View) Close() { v.tables.Close() }
 // Audit checks that the stored hashes, byte counts, indexes and sums agree with the rows; see table.Reader.Audit. It
 // reads all rows, except the keys of Redis clients, and calls pace with the size of each.
 func (v View) Audit(pace func(bytes int) error) error { return v.tables.Audit(pace) }
-
-// Index returns the log index of the view's entry.
-func (v View) Index() uint64 { return v.index }
 
 // Session returns a session of the view, or nil.
 func (v View) Session(id string) *SessionView {
@@ -54,12 +50,6 @@ func (v *SessionView) Get(key string) ([]byte, bool) { return v.keys().Get(key) 
 func (v *SessionView) Keys(from string) iter.Seq2[string, []byte] { return v.keys().Keys(from) }
 
 func (v *SessionView) keys() storedEntries { return storedEntries{entries.In(&v.Rows), v.tables} }
-
-// PushesAfter returns the oldest pushes that the session still keeps and whose seq is greater than after. It stops once
-// their payloads and overhead have reached maxBytes.
-func (v *SessionView) PushesAfter(after uint64, maxBytes int) []*wire.Push {
-	return v.Pushes.read(v.tables, after, maxBytes)
-}
 
 // Describe returns the session as a message without its keys, replies, timers, members and pushes. The message has
 // Partial set.

@@ -11,14 +11,6 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-func startHTTP2(t *testing.T, h http.Handler) (*http.Client, string) {
-	s := httptest.NewUnstartedServer(h)
-	s.EnableHTTP2, s.Config.HTTP2 = true, http2Config()
-	s.StartTLS()
-	t.Cleanup(s.Close)
-	return s.Client(), s.URL
-}
-
 // deadlineRecorder notes the write deadlines that a handler sets.
 type deadlineRecorder struct {
 	http.ResponseWriter

@@ -75,12 +75,6 @@ func (l *link) set(p Policy) {
 	l.changed = make(chan struct{})
 }
 
-func (l *link) get() Policy {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.policy
-}
-
 // refuses reports whether a packet for a port is dropped because the port is closed. isNew says whether the
 // packet begins a connection.
 func (l *link) refuses(port Ports, isNew bool) bool {

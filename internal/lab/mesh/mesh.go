@@ -320,19 +320,6 @@ func (m *Mesh) DropErr() error {
 	return m.dropErr
 }
 
-// Update changes the policy of from→to, keeping what fn leaves alone.
-func (m *Mesh) Update(from, to string, fn func(*Policy)) {
-	l := m.link(from, to)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	fn(&l.policy)
-	close(l.changed)
-	l.changed = make(chan struct{})
-}
-
-// Policy returns the policy of from→to.
-func (m *Mesh) Policy(from, to string) Policy { return m.link(from, to).get() }
-
 // Heal makes every link perfect.
 func (m *Mesh) Heal() {
 	m.mu.Lock()

@@ -1,7 +1,6 @@
 package journal
 
 import (
-	"context"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -31,7 +30,7 @@ type excerpt struct {
 }
 
 // readExcerpt sums the requested records and the current interval.
-func (j *Journal) readExcerpt(_ context.Context, req excerptRequest) (excerpt, error) {
+func (j *Journal) readExcerpt(req excerptRequest) (excerpt, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	now := j.now()

@@ -53,7 +53,7 @@ func startJournal(dir, version string, failovers *[]admin.Failover) *Journal {
 func reportOf(t *testing.T, since time.Duration, journals ...*Journal) admin.Report {
 	var excerpts []excerpt
 	for _, j := range journals {
-		e, err := j.readExcerpt(t.Context(), excerptRequest{Since: since, Events: true})
+		e, err := j.readExcerpt(excerptRequest{Since: since, Events: true})
 		rig.Must(t, err)
 		excerpts = append(excerpts, e)
 	}

@@ -47,8 +47,8 @@ func NewReader(local *Journal, nodes *roster.Roster, services *peer.Services) *R
 func (r *Reader) OfAllCells() *Reader { return &Reader{r.local, r.roster, r.roster.WorkersOfAllCells} }
 
 // readExcerpt returns this node's excerpt. With several cells it adds the owners, which the caller may not know.
-func (r *Reader) readExcerpt(ctx context.Context, req excerptRequest) (excerpt, error) {
-	e, err := r.local.readExcerpt(ctx, req)
+func (r *Reader) readExcerpt(_ context.Context, req excerptRequest) (excerpt, error) {
+	e, err := r.local.readExcerpt(req)
 	var hasCells bool
 	r.roster.View(func(st *store.Reader) { hasCells = st.Cells().Enabled() })
 	if hasCells && !req.Events {

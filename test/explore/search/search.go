@@ -87,7 +87,6 @@ type shard struct {
 
 type searcher[S comparable] struct {
 	m      Model[S]
-	limits Limits
 	seed   maphash.Seed
 	shards [1 << shardBits]shard
 }
@@ -100,7 +99,7 @@ type found[S comparable] struct {
 
 // Run searches m.
 func Run[S comparable](m Model[S], l Limits) *Report {
-	x := &searcher[S]{m: m, limits: l, seed: maphash.MakeSeed()}
+	x := &searcher[S]{m: m, seed: maphash.MakeSeed()}
 	first := m.Init()
 	at, _ := x.learn(x.print(&first), noRef)
 	rep := &Report{Complete: true}

@@ -230,7 +230,7 @@ func reduce(ops []history.Op) []history.Op {
 		}
 	}
 	failedCAS := anyFailedCAS(ops)
-	telling := tellingReads(ops, writers)
+	telling := tellingReads(ops)
 	out := make([]history.Op, 0, len(ops))
 	for i, op := range ops {
 		if op.Kind == history.Get && op.Outcome == history.OK && writers[op.Ret] <= 1 && !telling[i] {
@@ -254,7 +254,7 @@ func reduce(ops []history.Op) []history.Op {
 
 // tellingReads are the two of each value. (A counter's values are there once, too,
 // as nothing takes from it.)
-func tellingReads(ops []history.Op, writers map[string]int) map[int]bool {
+func tellingReads(ops []history.Op) map[int]bool {
 	first, last := map[string]int{}, map[string]int{}
 	for i := range ops {
 		op := &ops[i]
