@@ -159,7 +159,6 @@ func (c *cluster) cellOf(s *baton.Session) string {
 
 // response is that of the HTTP API.
 type response struct {
-	status   int
 	body     string
 	replayed bool
 }
@@ -181,7 +180,7 @@ func (c *cluster) request(verb, path, key, body string) response {
 	if resp.StatusCode >= http.StatusBadRequest && resp.StatusCode != http.StatusConflict {
 		c.t.Fatalf("%s %s: %s", verb, path, text)
 	}
-	return response{resp.StatusCode, string(text), resp.Header.Get("Idempotent-Replayed") == "true"}
+	return response{string(text), resp.Header.Get("Idempotent-Replayed") == "true"}
 }
 
 // tryCommand runs a command of baton, and returns its output and its exit code.

@@ -102,7 +102,6 @@ func installMail(_ *world, mux *server.Mux) {
 // receiver is a session that gets coins, and its listener.
 type receiver struct {
 	id       string
-	secret   []byte
 	listener *baton.Session
 	// restored is set if the session was in the cell b when that was lost.
 	restored bool
@@ -139,7 +138,7 @@ func openMail(s *stage) *mail {
 		case "c":
 			m.payer = id
 		case "b":
-			r := &receiver{id: id, secret: secret}
+			r := &receiver{id: id}
 			r.listener, err = s.other.c.Listen(s.c.within(patience), id, secret)
 			rig.Must(s.t, err)
 			r.listener.OnGap(func(baton.Gap) { r.hear("gap") })
