@@ -132,7 +132,7 @@ const (
 	Code_LEASE_OTHER_CONFIG Code = 231 // another configuration of voters is in force
 	Code_LEASE_WITHDRAWN    Code = 232 // the server has agreed to fence the incarnation
 	Code_LEASE_HELD         Code = 233 // the worker still renews its lease and cannot be fenced
-	Code_UNKNOWN_REQUEST    Code = 222 // the backup that a request continues does not exist
+	Code_UNKNOWN_REQUEST    Code = 222 // no supported release sends it
 	Code_CONNECTION_FULL    Code = 223 // the connection has reached its session limit: use another
 	// Restarts and changes of voters.
 	Code_PREDECESSOR_ALIVE Code = 250 // the former incarnation is not known to be gone: it must be fenced first
