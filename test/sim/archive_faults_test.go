@@ -126,6 +126,11 @@ func (a *faultyArchive) fileNames() []string {
 	return slices.Sorted(maps.Keys(files))
 }
 
+// namesOfKind returns the sorted names of the files that have a suffix, such as ".seg".
+func (a *faultyArchive) namesOfKind(suffix string) []string {
+	return slices.DeleteFunc(a.fileNames(), func(name string) bool { return !strings.HasSuffix(name, suffix) })
+}
+
 func (a *faultyArchive) hideFiles() {
 	hidden := slices.DeleteFunc(a.fileNames(), func(string) bool { return a.rng.IntN(4) != 0 })
 	a.target.hidden.Store(&hidden)
@@ -137,7 +142,7 @@ func (a *faultyArchive) hideFiles() {
 // damageFile deletes, empties or halves one of the last files of a kind.
 func (a *faultyArchive) damageFile() {
 	kind := []string{".seg", ".seg", ".snap", ".json"}[a.rng.IntN(4)]
-	names := slices.DeleteFunc(a.fileNames(), func(name string) bool { return !strings.HasSuffix(name, kind) })
+	names := a.namesOfKind(kind)
 	if len(names) == 0 {
 		return
 	}
@@ -205,6 +210,45 @@ func (a *faultyArchive) checkNewest() {
 	last := a.samples[len(a.samples)-1]
 	if state := a.restore(a.listClusters(), archive.Moment{}); state == nil || state.Store().Index() < last.index {
 		a.violation("index %d cannot be restored, although the target has been well for %v", last.index, lossHealedWithin)
+	}
+}
+
+// TestEmptySegmentLeadsToABase: the newest segment keeps its name and loses its content, as in a crash of a file server.
+func TestEmptySegmentLeadsToABase(t *testing.T) {
+	withDamagedArchive(t, func(a *faultyArchive) {
+		segments := a.namesOfKind(".seg")
+		rig.Must(a.t, os.Truncate(filepath.Join(string(a.target.Folder), segments[len(segments)-1]), 0))
+	})
+}
+
+// TestLossOfTheOldestBaseIsReported: a lifecycle rule deletes the oldest base. The newest state does not need it.
+func TestLossOfTheOldestBaseIsReported(t *testing.T) {
+	withDamagedArchive(t, func(a *faultyArchive) {
+		oldest := a.namesOfKind(".snap")[0]
+		_, err := a.admin.RequestBase(a.c.within(patience))
+		rig.Must(a.t, err)
+		a.awaitBackup("second base", func(b admin.BackupStatus) bool { return len(a.namesOfKind(".snap")) > 1 && !b.AwaitsBase })
+		rig.Must(a.t, os.Remove(filepath.Join(string(a.target.Folder), oldest)))
+	})
+}
+
+// withDamagedArchive writes for some time, and calls damage. The status and a verification must then report a loss, and
+// it must be possible to restore later writes.
+func withDamagedArchive(t *testing.T, damage func(*faultyArchive)) {
+	scene, cluster := withArchive(t, 1, server.Backups{Interval: time.Second}, func(scene *archiveScene) {
+		a := &faultyArchive{archiveScene: scene, rng: rand.New(rand.NewPCG(1, 11))}
+		a.hasLosses = true
+		a.work(3 * time.Second)
+		a.awaitShipped()
+		damage(a)
+		rig.Must(a.t, a.admin.TransferLeader(a.c.within(patience))) // a new leader inspects the target at once
+		a.awaitBackup("report of the loss", func(b admin.BackupStatus) bool { return len(b.Losses) > 0 && !b.AwaitsBase })
+		a.work(time.Second)
+		a.checkNewest()
+	})
+	faults, err := scene.reader.Verify(t.Context(), cluster, func(archive.Verified) {})
+	if err != nil || len(faults) == 0 {
+		t.Errorf("the verification finds no fault: %v", err)
 	}
 }
 

@@ -2,6 +2,9 @@ package sim
 
 import (
 	"context"
+	"fmt"
+	"net"
+	"net/http"
 	"testing"
 	"time"
 
@@ -9,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	publicpki "github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -120,4 +124,58 @@ func TestCutOffNodeKeepsRevocations(t *testing.T) {
 			t.Errorf("a revoked operator has created %v: %v, %v", tokens, err, listErr)
 		}
 	})
+}
+
+// TestCutOffNodeServesNoRevokedAPIToken: the node's management port is closed, so it does not learn of the revocation.
+// Back ends still reach its HTTP API.
+func TestCutOffNodeServesNoRevokedAPIToken(t *testing.T) {
+	serveHTTP := func(w *world) {
+		w.configure = func(_ *machine, cfg *server.Config) { cfg.Web = &server.Web{} }
+	}
+	preparedScene(t, 1, lightLAN, serveHTTP, func(s *stage) {
+		leader, victim := s.leader(), s.followers()[0]
+		revoker := s.adminOf(leader)
+		defer revoker.Close()
+		token, _, err := revoker.CreateAPIToken(s.c.within(patience), admin.APITokenRequest{Name: "stolen"})
+		rig.Must(s.t, err)
+		for id, owner := range map[string]*machine{"near": victim, "far": leader} {
+			_, err := s.openAt(id, owner, time.Hour).Put(s.c.within(patience), "k", []byte("1"))
+			rig.Must(s.t, err)
+		}
+		paths := []string{"/v1/sessions/near/keys/k", "/v1/sessions/far/keys/k", "/v1/sessions"}
+		for _, path := range paths {
+			rig.Must(s.t, s.getOverHTTP(victim, path, token))
+		}
+
+		s.block(blockage{node: victim, dir: inbound, ports: mgmtPort})
+		ends := time.After(s.serviceTime())
+		_, err = revoker.RevokeAPIToken(s.c.within(patience), "stolen")
+		rig.Must(s.t, err)
+		<-ends
+		for _, path := range paths {
+			if s.getOverHTTP(victim, path, token) == nil {
+				s.t.Errorf("a revoked token reads %s", path)
+			}
+		}
+	})
+}
+
+// getOverHTTP sends a back end's GET request to a machine, and returns an error unless the status is 200.
+func (s *stage) getOverHTTP(m *machine, path, token string) error {
+	req, err := http.NewRequestWithContext(s.c.within(callTime), http.MethodGet, "http://"+m.user()+path, nil)
+	rig.Must(s.t, err)
+	req.Header.Set("Authorization", "Bearer "+token)
+	transport := &http.Transport{
+		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return s.host(adminIP).Dial(ctx, addr) },
+		DisableKeepAlives: true,
+	}
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("GET %s: %s", path, resp.Status)
+	}
+	return nil
 }
