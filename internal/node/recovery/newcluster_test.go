@@ -21,11 +21,17 @@ func wantCode(t *testing.T, err error, want wire.Code) {
 	}
 }
 
+// backupTimeUS is the log time of emptyBackup.
+const backupTimeUS = 1000
+
 // emptyBackup returns the backup of a cluster without sessions.
 func emptyBackup(t *testing.T) []byte {
 	s := store.New()
 	first := &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), FeatureLevel: wire.FeatureLevel}
-	s.Apply(1, &wire.Entry{Commands: []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: first}}}})
+	s.Apply(1, &wire.Entry{TimeUs: backupTimeUS, Commands: []*wire.Command{
+		{Kind: &wire.Command_InitCluster{InitCluster: first}},
+		{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: 1 << 50}}},
+	}})
 	var file bytes.Buffer
 	wantCode(t, fsm.WriteSnapshot(&file, s.Snapshot()), wire.Code_OK)
 	return file.Bytes()
@@ -81,6 +87,21 @@ func TestRestoreKeepsTheDataOfANode(t *testing.T) {
 	c := restored(t)
 	wantCode(t, restoreFile(t.Context(), c, bytes.NewReader(emptyBackup(t)), noLastStep), wire.Code_BAD_REQUEST)
 	wantCode(t, recoverDir(c, true, func(*offline.Survivor, bool) {}), wire.Code_OK)
+}
+
+// The store keeps the TTLs of sessions across the next jump of time if it has recorded the moment of the restore.
+func TestRestorePausesTTLsByDefault(t *testing.T) {
+	for countTime, want := range map[bool]uint64{false: backupTimeUS, true: 0} {
+		c := newCluster(t)
+		c.CountTime = countTime
+		check := lastStep{Run: func(_ *datadir.DirLock, st *store.Store) error {
+			if got := st.WallClock().GetRestoredUs(); got != want {
+				t.Errorf("with CountTime %t, TTLs are paused at %d, want %d", countTime, got, want)
+			}
+			return nil
+		}}
+		wantCode(t, restoreFile(t.Context(), c, bytes.NewReader(emptyBackup(t)), check), wire.Code_OK)
+	}
 }
 
 func TestRecoverFails(t *testing.T) {
