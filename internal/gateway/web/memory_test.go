@@ -85,6 +85,12 @@ func TestStrangersHaveASum(t *testing.T) {
 				_ = p.send(recordData, id+1, append([]byte{0, 0, 0x40, 0}, make([]byte, 16_000)...))
 			}
 		},
+		"channels with only the length of a frame": func(t *testing.T, n smallNode) {
+			p := dialPage(t, n.addr)
+			for id := range uint32(channelsMax) {
+				_ = p.send(recordData, id+1, []byte{0, 0, 0x40, 0})
+			}
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startSmallNode(t, Config{})
