@@ -10,7 +10,7 @@ import pytest
 from packaging.requirements import Requirement
 
 import baton.langgraph
-from baton.langgraph._versions import TESTED, check_versions
+from baton.langgraph._versions import TESTED
 
 SOURCES = {path.name: path.read_text() for path in Path(baton.langgraph.__file__).parent.glob("*.py")}
 
@@ -80,7 +80,7 @@ def test_untested_version_is_refused(package, monkeypatch):
     version = importlib.metadata.version
     monkeypatch.setattr(importlib.metadata, "version", lambda name: "1.99.0" if name == package else version(name))
     with pytest.raises(ImportError, match=f"not tested with {package} 1.99.0"):
-        check_versions()
+        importlib.reload(baton.langgraph)
 
 
 def test_installation_admits_the_tested_versions():
