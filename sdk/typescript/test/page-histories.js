@@ -3,6 +3,8 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { connect } from 'baton-sdk/client'
+import { BatonProvider } from 'baton-sdk/yjs/provider'
+import * as Y from 'yjs'
 import { faults, sourceWith } from './histories/faults.js'
 import { History, ListenerBug } from './histories/history.js'
 import { sockets, World } from './histories/world.js'
@@ -200,6 +202,31 @@ test('a cached viewer cannot reopen a deleted generated id, even with open', asy
   ])
     await assert.rejects(reopen, { code: /^(session_closed|unknown_session)$/ })
   await assert.rejects(world.backEnd.create({ id }), { code: 'bad_session_id' })
+})
+
+test('a provider with a cached copy brings a deleted document back only with open', async t => {
+  const id = 'doc:deleted'
+  await world.backEnd.session(id, open).call('fill', 'plan')
+  await world.backEnd.session(id).destroy()
+  const visit = options => {
+    const copy = new Y.Doc()
+    copy.getText().insert(0, 'plan')
+    const provider = new BatonProvider(logIn(t, 'bob'), id, copy, options)
+    t.after(provider.destroy)
+    return new Promise(resolve => {
+      provider.on('error', error => resolve(error.code))
+      provider.on('synced', () => resolve('synced'))
+    })
+  }
+  assert.match(await visit({}), /^(session_closed|unknown_session)$/)
+  assert.match(await visit({ open: false }), /^(session_closed|unknown_session)$/)
+  assert.equal(await visit(open), 'synced')
+})
+
+test("a session that a back end's call opens has the TTL of its type", async () => {
+  const ttlOf = async id => JSON.parse(await world.cluster.baton('session', 'show', id, '--json')).ttl_s
+  await world.backEnd.session('doc:template', open).call('fill', 'Agenda')
+  assert.equal(await ttlOf('doc:template'), -1)
 })
 
 test('six users race for two seats, by WebSocket and HTTP, through a failover', async t => {

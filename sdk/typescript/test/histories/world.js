@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { AppError, defineSession, relay, serve } from 'baton-sdk'
 import { backEnd } from 'baton-sdk/backend'
+import { defineYDoc, editYDoc } from 'baton-sdk/yjs'
 import { WebSocket } from 'ws'
 import { Cluster } from '../../../../test/web/cluster.mjs'
 
@@ -83,6 +84,12 @@ const duel = defineSession({
   queries: { state: view => view.state },
 })
 
+const doc = defineYDoc({
+  authorizeOpen: () => true,
+  authorize: () => 'call',
+  calls: { fill: (tx, text) => editYDoc(tx, doc => doc.getText().insert(0, text)) },
+})
+
 /** Nodes accept a token for so many seconds after its end. */
 const leewaySeconds = 30
 
@@ -125,7 +132,7 @@ export class World {
     return this.#change(async () => {
       const former = this.#app
       this.#app = await serve(
-        { room, duel },
+        { room, duel, doc },
         { nodes: this.nodes, token: this.appToken, handleSignals: false, log: { info() {}, error() {} } },
       )
       await former?.close()
