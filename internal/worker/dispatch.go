@@ -60,7 +60,7 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 	case r.origin == handler.FromNode && r.method == wire.PushMethod:
 		return nil, tx.Push(payload)
 	case r.origin == handler.FromNode && r.method == wire.TaskReportMethod:
-		return r.applyTaskReport(tx, payload)
+		return w.applyTaskReport(tx, r, payload)
 	case r.origin == handler.FromNode && r.method == wire.ResolveMethod:
 		return w.resolveFailure(tx, payload)
 	case r.origin == handler.FromNode && (r.method == wire.AckMethod || r.method == wire.CreateMethod):

@@ -151,17 +151,32 @@ func (run *alarmRun) timeOutWait(b *batch) ([]*wire.CollectionChange, error) {
 
 // applyTaskReport applies a running task's report of output, a checkpoint or its result to the session. It is the
 // handler of the built-in method wire.TaskReportMethod, and returns an encoded wire.TaskReceipt.
-func (r *request) applyTaskReport(tx *handler.Tx, payload []byte) ([]byte, error) {
+func (w *Worker) applyTaskReport(tx *handler.Tx, r *request, payload []byte) ([]byte, error) {
 	report := &wire.TaskReport{}
 	if err := proto.Unmarshal(payload, report); err != nil || report.GetAttempt() == nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "invalid task report")
 	}
 	r.report = report.GetAttempt()
+	w.skipNeedlessRenewal(tx, report)
 	receipt, err := tx.ApplyTaskReport(report)
 	if err != nil {
 		return nil, err
 	}
 	return proto.Marshal(receipt)
+}
+
+// skipNeedlessRenewal removes the next step's time limit from a report if the task's timer is due nearly that late
+// already. Steps in quick succession then leave the timer alone, which saves each replica a row and its indexes. The
+// difference is taken from handler.ReportGrace, so the step has its whole time.
+func (w *Worker) skipNeedlessRenewal(tx *handler.Tx, report *wire.TaskReport) {
+	limitUS := report.GetSteps().GetLimitUs()
+	if limitUS == 0 {
+		return
+	}
+	dueUS := tx.Timer(report.GetAttempt().GetTask()).GetDueUs()
+	if dueUS+microseconds(handler.ReportGrace/5) >= w.cfg.LogTime()+limitUS {
+		report.Steps.LimitUs = 0
+	}
 }
 
 // keepDiscard returns the change that appends a Write's only push to the named list, which stores a task's output. That

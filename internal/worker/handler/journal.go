@@ -151,9 +151,11 @@ func (tx *Tx) applySteps(report *wire.TaskReport, t *wire.Timer, next *wire.Time
 		next.State.CheckpointOutputs = report.GetCheckpointOutputs()
 		if next.GetAttempt() != nil {
 			next.State.Attempts = 1
-			next.DueUs = 0
-			next.AfterUs = steps.GetLimitUs()
 		}
+	}
+	if steps.GetAdvances() && steps.GetLimitUs() != 0 {
+		next.DueUs = 0
+		next.AfterUs = steps.GetLimitUs()
 	}
 	if steps.GetWait() != "" {
 		err = j.beginWait(steps.GetWait(), next)

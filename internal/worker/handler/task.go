@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -178,6 +180,9 @@ func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) (*wire.TaskReceipt, error
 	var err error
 	if receipt.HadOutcome, err = tx.applySteps(report, t, next); err != nil {
 		return nil, err
+	}
+	if next.GetAttempt() != nil && next.GetDueUs() == t.GetDueUs() && proto.Equal(state, t.GetState()) {
+		return receipt, nil
 	}
 	return receipt, tx.ChangeTimer(next)
 }
