@@ -70,7 +70,7 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 		&c.options.Timers,
 		"run-alarms-and-tasks",
 		false,
-		"also restore alarms and tasks, with their steps, waits and former idempotency keys; overdue ones run at once",
+		"also restore alarms and tasks, with their steps, waits and former idempotency keys; overdue ones run at once, but a wait has the time that it had left",
 	)
 	f.Var((*sizeFlag)(&c.options.Rate), "rate", "send at most this many bytes a second, at least 64KiB")
 	return cmd
@@ -196,6 +196,15 @@ func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON) {
 	}
 	if len(out.DroppedWaits) > 0 && c.as == "" {
 		fmt.Fprintln(w, "--run-alarms-and-tasks would keep those waits")
+	}
+	for _, wait := range out.ReopenedWaits {
+		fmt.Fprintf(
+			w,
+			"task %q, key %q, waits for %q again: repeat its answer if it had one, or it times out\n",
+			wait.Task,
+			wait.Key,
+			wait.Name,
+		)
 	}
 	if out.Secret != "" {
 		fmt.Fprintf(w, "secret %s\n", out.Secret)

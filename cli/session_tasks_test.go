@@ -159,7 +159,7 @@ func TestOperateWorkflows(t *testing.T) {
 		s.approve(t, "waits", shopSecret)
 		first := s.awaitResult(t, "waits")
 		out := decodeLines[restore.Outcome](t, s.expect(t, exitOK, "session restore waits --json --run-alarms-and-tasks"+overwrite))[0]
-		if task := s.contentsOf(t, "waits").Tasks[0]; len(out.DroppedWaits) > 0 || task.DueInUS < (47*time.Hour).Microseconds() {
+		if task := s.contentsOf(t, "waits").Tasks[0]; len(out.ReopenedWaits) != 1 || task.DueInUS < (47*time.Hour).Microseconds() {
 			t.Errorf("the restore returns %+v, and the task is %+v", out, task)
 		}
 		secret, err := hex.DecodeString(out.Secret)

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -170,6 +171,12 @@ func WaitFor[T any](t *TaskCtx, name string, timeout time.Duration) (value T, ok
 func Sleep(t *TaskCtx, name string, d time.Duration) error {
 	_, _, err := WaitFor[json.RawMessage](t, name, d)
 	return err
+}
+
+// HasReached reports whether the task had reached a step or a wait when this attempt began. With it, changed code can
+// take the path that a running workflow has taken before. It is false for a wait that was resolved before it began.
+func (t *TaskCtx) HasReached(name string) bool {
+	return slices.Contains(t.attempt.Steps.Reached(), name)
 }
 
 // Resolve ends a wait of the task with a value of up to 1008 KiB of JSON, when the handler's changes are committed. The

@@ -44,7 +44,7 @@ func (run *handlerRun) Protect(first bool) error {
 func (run *handlerRun) handlerRequest() handler.Request {
 	return handler.Request{
 		Fence:     run.fence,
-		IsStored:  run.req.origin.IsStored(),
+		IsStored:  run.req.origin.IsStored() || run.req.step != nil,
 		IsUpgrade: run.req.origin == handler.FromUpgrade,
 		Internal:  run.req.internal,
 		Tab:       run.req.tab,
@@ -63,6 +63,11 @@ func (b *batch) invokeHandler(r *request, client, identity string) (w *wire.Writ
 		Session: b.s.id, Epoch: b.act.epoch, Client: client, Seq: cmp.Or(r.cause, r.seq), Identity: identity,
 	}}
 	r.external.adjustFence(&run.fence, b.act)
+	if outcomes := r.step.GetSteps().GetOutcomes(); len(outcomes) > 0 { // all runs of a commit have one cause (P3)
+		task := r.attemptRef.GetTask()
+		run.fence.Client = "task " + task.Label() + " " + outcomes[0].GetKey()
+		run.fence.Seq = b.act.causeOf(task)
+	}
 	span := b.s.w.startSpan(spanKinds[r.origin], r, &run.fence)
 	span.startHandler(r)
 	switch {

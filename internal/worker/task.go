@@ -216,3 +216,13 @@ func (r *request) checkAttempt(tx *handler.Tx) error {
 	r.report = r.attemptRef
 	return nil
 }
+
+// causeOf returns the number from which the idempotency keys of a task derive, or 0 if the session has no such task.
+func (a *activation) causeOf(task *wire.TimerID) uint64 {
+	for _, t := range a.timers {
+		if t.GetId().Equal(task) {
+			return t.GetState().GetCause()
+		}
+	}
+	return 0
+}

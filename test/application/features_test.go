@@ -90,6 +90,7 @@ var features = []feature{
 		"task.waitFor task.sleep tx.resolve",
 		"t.wait_for t.sleep tx.resolve",
 	},
+	{"let changed code follow a running workflow", "TaskCtx.HasReached", "task.hasReached", "t.has_reached"},
 	{"read the outcomes of a workflow's steps", "TypedTask.Steps", "tx.steps", "tx.steps"},
 	{
 		"handle streams",

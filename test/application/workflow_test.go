@@ -610,3 +610,82 @@ func TestWorkflowCommitKeepsAReplyThatIsNotJSON(t *testing.T) {
 		f.wantResults("go")
 	})
 }
+
+func TestWorkflowTakesTheAnswerOfARenamedWait(t *testing.T) {
+	runWorkflow(t, func(t *testing.T, f *workflow) {
+		f.start(f.step("charge"), wait("approval"), f.step("ship"))
+		f.AwaitTasks("s")
+		f.deploy(f.step("charge"), wait("decision"), f.step("ship"), wait("delivery"))
+		f.resolve("decision", "yes")
+		f.wantEffects("charge", "ship")
+		wantCode(t, f.tryResolve("approval", "no"), baton.CodeWaitEnded)
+		f.resolve("delivery", "arrived")
+		f.wantResults("charge yes ship arrived")
+	})
+}
+
+func TestWorkflowKeepsItsDeadlineAfterAnEarlyAnswer(t *testing.T) {
+	runWorkflow(t, func(t *testing.T, f *workflow) {
+		f.start(wait("first"), f.step("between"), wait("second"))
+		f.Advance(day - time.Hour)
+		f.resolve("second", "early")
+		f.Advance(time.Hour - time.Minute)
+		f.wantEffects()
+		f.Advance(2 * time.Minute)
+		f.wantResults("timeout between early")
+	})
+}
+
+func TestWorkflowAnswersInOneHandlerReachTheirWaits(t *testing.T) {
+	runWorkflow(t, func(t *testing.T, f *workflow) {
+		f.start(wait("first"), wait("second"))
+		f.AwaitTasks("s")
+		f.do(f.s, func(tx *server.Tx) error {
+			return errors.Join(f.task.Resolve(tx, "second", "b"), f.task.Resolve(tx, "first", "a"))
+		})
+		f.wantResults("a b")
+	})
+}
+
+func TestWorkflowFollowsItsFormerPathInChangedCode(t *testing.T) {
+	for name, c := range map[string]struct {
+		former func(*workflow) code
+		want   string
+	}{
+		"past it":          {func(f *workflow) code { return sequence(f.step("charge"), wait("gate")) }, "charge go"},
+		"after it has run": {func(f *workflow) code { return sequence(f.step("check"), f.step("charge"), wait("gate")) }, "check charge go"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorkflow(t, func(t *testing.T, f *workflow) {
+				f.start(c.former(f))
+				f.AwaitTasks("s")
+				f.deploy(func(t *server.TaskCtx) (string, error) {
+					if t.HasReached("check") || !t.HasReached("charge") {
+						return sequence(f.step("check"), f.step("charge"), wait("gate"))(t)
+					}
+					return sequence(f.step("charge"), wait("gate"))(t)
+				})
+				f.resolve("gate", "go")
+				f.wantResults(c.want)
+			})
+		})
+	}
+}
+
+func TestWorkflowCommitHasOneKeyInAllAttempts(t *testing.T) {
+	runWorkflow(t, func(t *testing.T, f *workflow) {
+		var keys []string
+		failOnce := func(tx *server.Tx) error {
+			keys = append(keys, tx.Fence().IdempotencyKey())
+			if len(keys) == 1 {
+				return errors.New("the handler fails")
+			}
+			return nil
+		}
+		f.start(f.commit("first", failOnce), f.commit("second", failOnce))
+		f.wantResults("first second")
+		if len(keys) != 3 || keys[0] != keys[1] || keys[1] == keys[2] {
+			t.Errorf("the handlers have got the keys %q", keys)
+		}
+	})
+}

@@ -25,8 +25,8 @@ var workflowMutants = []Mutant{
 			},
 			{
 				"internal/worker/handler/journal.go",
-				"\terr := tx.journalOf(t.GetId()).record(key, o)\n",
-				"\terr := tx.journalOf(t.GetId()).record(key, o)\n\tif err == errHasOutcome {\n\t\treturn nil\n\t}\n",
+				"\terr = tx.journalOf(t.GetId()).record(key, o)\n",
+				"\terr = tx.journalOf(t.GetId()).record(key, o)\n\tif err == errHasOutcome {\n\t\treturn nil\n\t}\n",
 			},
 		},
 	},

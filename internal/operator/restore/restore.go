@@ -54,6 +54,8 @@ type Outcome struct {
 	Timers int    `json:"alarms_and_tasks"`
 	// DroppedWaits has the waits of the tasks that are left out because Options.Timers is not set.
 	DroppedWaits []Wait `json:"dropped_waits,omitempty"`
+	// ReopenedWaits has them otherwise. An answer that such a wait has got after the backup is lost.
+	ReopenedWaits []Wait `json:"reopened_waits,omitempty"`
 	// UndoIndex is the last log index at which the replaced session existed, if the cluster has a continuous backup. UndoCell
 	// names that log's cell, if the cluster has several.
 	UndoIndex uint64 `json:"undo_index,omitempty"`
@@ -84,10 +86,15 @@ func NewRestorer(from *Extract, to *admin.Client, o Options) *Restorer {
 // the outcome is unknown. See admin.Client.BeginRestore for the errors.
 func (r *Restorer) Restore(ctx context.Context, s *Session, id string) (Outcome, error) {
 	out := Outcome{ID: id, From: s.ID, DryRun: r.options.DryRun, Bytes: s.Bytes, Keys: s.Keys, Items: s.Items, Timers: s.Timers}
-	if !r.options.Timers && s.Timers > 0 {
-		var err error
-		if out.DroppedWaits, err = r.from.listWaits(s); err != nil {
+	if s.Timers > 0 {
+		waits, err := r.from.listWaits(s)
+		if err != nil {
 			return out, err
+		}
+		if r.options.Timers {
+			out.ReopenedWaits = waits
+		} else {
+			out.DroppedWaits = waits
 		}
 	}
 	secret, req := make([]byte, wire.SecretBytes), s.RestoreRequest
@@ -201,13 +208,17 @@ func (r *Restorer) convertTimers(page *wire.RestorePage, saved *savedTime) {
 }
 
 // convertTimer replaces the times of the backup's log with a delay. A recurring alarm whose time has passed goes on with its
-// next occurrence, because a run at once would shift all later ones.
+// next occurrence, because a run at once would shift all later ones. A wait has the time that it had left: its answer
+// may have come after the backup, and a timeout at once would let the workflow act as if none had.
 func convertTimer(t *wire.TimerChange, saved *savedTime, now time.Time) {
 	scheduledUS := cmp.Or(t.State.GetScheduledUs(), t.DueUs)
 	if t.State.GetEveryUs() != 0 && saved.until(scheduledUS, now) == 0 {
 		t.State, t.DueUs = t.State.NextOccurrence(scheduledUS, saved.logTimeAt(now))
 	}
 	t.AfterUs = min(saved.until(t.DueUs, now), uint64(wire.AlarmDelayMax.Microseconds()))
+	if t.State.GetWaiting() != "" {
+		t.AfterUs = t.DueUs - min(t.DueUs, saved.LogUS)
+	}
 	t.DueUs = 0
 	if t.State != nil {
 		t.State.ScheduledUs = 0

@@ -29,3 +29,13 @@ func TestRestoredAlarmKeepsItsTimeAndKey(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitHasTheTimeThatItHadLeft(t *testing.T) {
+	savedAt := time.Unix(1_800_000_000, 0)
+	saved := &savedTime{LogUS: 5e6, UnixUS: savedAt.UnixMicro()}
+	timer := &wire.TimerChange{DueUs: 15e6, State: &wire.TimerState{Waiting: wire.WaitPrefix + "approval"}}
+	convertTimer(timer, saved, savedAt.Add(time.Hour))
+	if timer.AfterUs != 10e6 || timer.DueUs != 0 {
+		t.Errorf("the timer is %v, want a delay of ten seconds", timer)
+	}
+}

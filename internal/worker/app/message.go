@@ -103,6 +103,7 @@ type request struct {
 	// Finished is the first page of the outcomes of a task's steps. Each message "task" has it, so that an app can tell a
 	// node that knows no steps.
 	Finished map[string]json.RawMessage `json:"finished,omitzero"`
+	Reached  []string                   `json:"reached,omitempty"`
 
 	// memberIdentity is the identity of the user for whom a join or leave hook runs.
 	memberIdentity string

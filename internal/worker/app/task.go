@@ -56,6 +56,7 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 		return nil, task.PostponedError{After: early}
 	}
 	req.Finished = a.Steps.TakePage()
+	req.Reached = a.Steps.Reached()
 	a.Steps.SetLanguage(app.conn.language)
 	x, err := app.conn.begin(a, req)
 	req.Finished = nil // frees the page

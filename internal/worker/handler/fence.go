@@ -19,6 +19,7 @@ import (
 //	a node's call                its random instance  the node's first number for the call
 //	a call with a key            a hash of the key    1, or a hash of the Open for a ticket
 //	an alarm, task or result     kind and name        wire.TimerState.Cause
+//	a commit of a task           the task and step    wire.TimerState.Cause
 //	a message or an expiry       kind and peer        wire.Message.Cause
 //	a join or a leave            the member           wire.Member.Cause
 //	an upgrade                   a hash of the Open   the new state version

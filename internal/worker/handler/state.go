@@ -39,7 +39,7 @@ type State interface {
 // Request is the request for which a handler runs.
 type Request struct {
 	Fence Fence
-	// IsStored is set if a stored timer or message has triggered the request. After a restore from a backup, such a
+	// IsStored is set if a stored timer or message, or a step, has triggered the request. After a restore from a backup, such a
 	// request may run once more.
 	IsStored bool
 	// IsUpgrade is set for the hook that upgrades the session's state.

@@ -3,6 +3,7 @@ package task
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
@@ -20,16 +21,33 @@ type replay struct {
 	outcomes map[string]json.RawMessage
 	// expected has the keys that earlier attempts have reached and this attempt has not, with their Outcome.Order.
 	expected map[string]uint64
+	// early has the waits that were resolved before the task had reached them, and pendingWaits those that it has reached
+	// and that have no outcome, each with its Outcome.Order.
+	early, pendingWaits map[string]uint64
+	// reached has the names that earlier attempts have reached.
+	reached []string
 	// names has the names that the journal or this attempt has used. The value is true if this attempt has.
 	names map[string]bool
 }
 
 func newReplay(entries []handler.JournalEntry) *replay {
-	r := &replay{outcomes: map[string]json.RawMessage{}, expected: map[string]uint64{}, names: map[string]bool{}}
+	r := &replay{
+		outcomes:     map[string]json.RawMessage{},
+		expected:     map[string]uint64{},
+		early:        map[string]uint64{},
+		pendingWaits: map[string]uint64{},
+		names:        map[string]bool{},
+	}
 	for _, e := range entries {
 		r.names[wire.StepName(e.Key)] = false
 		if !e.Early {
 			r.expected[e.Key] = e.Order
+			r.reached = append(r.reached, wire.StepName(e.Key))
+		} else {
+			r.early[e.Key] = e.Order
+		}
+		if e.Pending && strings.HasPrefix(e.Key, wire.WaitPrefix) {
+			r.pendingWaits[e.Key] = e.Order
 		}
 		if !e.Pending {
 			r.order = append(r.order, e.Key)
@@ -47,6 +65,13 @@ func (r *replay) reach(key string) bool {
 	}
 	r.names[name] = true
 	delete(r.expected, key)
+	// Only changed code can reach a value before a wait that had begun when the value came. That code has renamed the
+	// wait, and its handler has answered under the new name. A wait without an outcome has had no effect, so it may go.
+	for wait, order := range r.pendingWaits {
+		if order < r.early[key] {
+			delete(r.expected, wait)
+		}
+	}
 	return true
 }
 

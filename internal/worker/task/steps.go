@@ -109,6 +109,14 @@ func (s *Steps) TakePage() map[string]json.RawMessage {
 	return s.replay.takePage()
 }
 
+// Reached returns the names of the steps and waits that earlier attempts have reached, which the caller must not modify.
+// It omits the waits that were resolved before they began, because the journal does not say when the task passes those.
+func (s *Steps) Reached() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.replay.reached
+}
+
 // Replay checks the keys for which the task has used an outcome from TakePage.
 func (s *Steps) Replay(keys []string) error {
 	if len(keys) == 0 {

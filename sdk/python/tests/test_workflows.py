@@ -464,6 +464,22 @@ async def test_renamed_step_holds_the_task_until_a_rollback(ran):
     assert (flow.result, ran) == (None, ["charge", "ship"])
 
 
+async def test_changed_code_follows_the_former_path(ran):
+    def version(choose_name):
+        async def checkout(t):
+            name = choose_name(t)
+            await t.step(name, ran.step(name))
+            await t.sleep("pause", DAY)
+            return [t.has_reached("pause"), t.has_reached("bill")]
+
+        return checkout
+
+    flow = await Flow(version(lambda t: "charge")).start()
+    flow.deploy(version(lambda t: "charge" if t.has_reached("charge") else "bill"))
+    await flow.session.advance(DAY + 60)
+    assert (flow.result, ran) == ([True, False], ["charge"])
+
+
 async def test_value_that_no_longer_fits_holds_the_task(ran):
     def version(result_type, value_type):
         async def checkout(t):

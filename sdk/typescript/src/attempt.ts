@@ -80,6 +80,7 @@ function createContext(
     commit: (name, call, input) => workflow.commit(name, encodeCall(type, call, input)),
     waitFor: (name, options) => workflow.waitFor(name, options?.timeoutMs),
     sleep: (name, ms) => workflow.sleep(name, ms),
+    hasReached: name => message.reached?.includes(name) ?? false,
   }
   addCollections(context, type.collections, channel)
   return context

@@ -323,6 +323,11 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   waitFor<Value = unknown>(name: string, options: { timeoutMs: number }): Promise<Value | undefined>
   /** Is `waitFor` without a value: the task continues after `ms`, or when a handler resolves the name. */
   sleep(name: string, ms: number): Promise<void>
+  /**
+   * Whether the task had reached a step or a wait when this attempt began. With it, changed code can take the path that a running
+   * workflow has taken before. It is false for a wait that was resolved before it began.
+   */
+  hasReached(name: string): boolean
 }
 
 /** The result of a task, or the error of its last attempt. */

@@ -113,6 +113,8 @@ export interface TaskMessage extends Work {
   isolate?: boolean
   /** The first page of the task's outcomes, by key. A node of 0.3 does not send it. */
   finished?: Record<string, JournalEntry>
+  /** The names of the steps and waits that earlier attempts have reached. */
+  reached?: string[]
 }
 
 /** The outcome of a step or a wait. A step that has just run has no `order`. */

@@ -331,6 +331,23 @@ test('changed code holds the task, and a rollback releases it', async t => {
   assert.deepEqual([runs, session.state.ends], [['charge', 'ship'], [2]])
 })
 
+test('changed code follows the path that the task has taken', async t => {
+  const flowWith = chooseName => async t => {
+    const name = chooseName(t)
+    const result = await t.step(name, () => name)
+    await t.sleep('pause', dayMs)
+    return [result, t.hasReached('pause'), t.hasReached('bill')]
+  }
+  const { session, deploy } = await start(
+    t,
+    flowWith(() => 'charge'),
+  )
+  await session.runTasks()
+  await deploy(flowWith(t => (t.hasReached('charge') ? 'charge' : 'bill')))
+  await session.advance(2 * dayMs)
+  assert.deepEqual(session.state.ends, [['charge', true, false]])
+})
+
 test('outputs arrive once across waits', async t => {
   const { session } = await start(t, async t => {
     for (const word of ['a', 'b']) {

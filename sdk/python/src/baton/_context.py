@@ -591,6 +591,14 @@ class Task(Reader, Generic[S]):
         """Continues the task after some seconds, of up to ten years, or when a handler resolves the name."""
         return self._exchange.expect_await("sleep()", lambda: self._sleep(name, seconds))
 
+    def has_reached(self, name: str) -> bool:
+        """Whether the task had reached a step or a wait when this attempt began.
+
+        With it, changed code can take the path that a running workflow has taken before. It is false for a wait that was
+        resolved before it began.
+        """
+        return name in self._workflow.reached
+
     async def _step(self, name: str, run: Callable[[Step], Any]) -> Any:
         return (await self._workflow.run_steps({name: run}))[0]
 

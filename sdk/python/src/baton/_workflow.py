@@ -79,6 +79,8 @@ class Workflow:
         self._is_loop_ending = is_loop_ending
         self._owner = asyncio.current_task()
         self._node_has_steps = "finished" in task
+        #: The names of the steps and waits that earlier attempts have reached.
+        self.reached: frozenset[str] = frozenset(task.pop("reached", ()))
         #: The outcomes that the task has not used yet, by key. So the node sees a request for a name that is repeated.
         self._finished: dict[str, Message] = task.pop("finished", {})
         #: The first key of the request that has begun and not ended. It stays set if the task cancels that request.
