@@ -189,7 +189,7 @@ func (d *Director) Run(ctx context.Context) {
 	r := newRun(ctx, &d.cfg, &d.counts)
 	d.cur.Store(r)
 	var evacuation sync.WaitGroup
-	evacuation.Go(func() { (&evacuator{d: d}).run(ctx) })
+	evacuation.Go(func() { newEvacuator(d).run(ctx) })
 	r.loop(ctx)
 	evacuation.Wait()
 	d.cur.Store(nil)

@@ -17,7 +17,7 @@ const (
 	// AppGrace is how long a worker may lack an app that another has, before its sessions leave. An app that starts or stops
 	// does so at all nodes within that time, so its deploy moves nothing.
 	AppGrace = 5 * time.Second
-	// evacuationsMax bounds the concurrent migrations of an evacuation, like the transfers of a drain.
+	// evacuationsMax bounds the concurrent migrations of one lack, like the transfers of a drain.
 	evacuationsMax = 16
 )
 
@@ -31,25 +31,48 @@ type lack struct {
 // evacuator moves sessions from workers that lack their app to workers that have it. It needs no job, because the
 // remaining sessions follow from the state.
 type evacuator struct {
-	d     *Director
-	since map[lack]time.Duration // when each lack began, or its last pass has left a session behind
+	d *Director
+
+	mu      sync.Mutex
+	since   map[lack]time.Duration // when each lack began, or its last pass has left a session behind
+	running map[lack]bool          // the lacks with a pass under way
+	// idleTurns has a channel for each worker, which holds a value while the worker moves idle sessions.
+	idleTurns map[string]chan struct{}
 }
 
+func newEvacuator(d *Director) *evacuator {
+	return &evacuator{d: d, running: map[lack]bool{}, idleTurns: map[string]chan struct{}{}}
+}
+
+// run gives each lack passes of its own, so that a slow move delays no other worker or type of session.
 func (e *evacuator) run(ctx context.Context) {
+	var passes sync.WaitGroup
+	defer passes.Wait()
 	clock := e.d.cfg.Clock
 	for env.Sleep(ctx, clock, evacuateEvery) == nil {
 		for _, l := range e.updateLacks(clock.Now()) {
-			if !e.evacuate(ctx, l) {
-				e.since[l] = clock.Now()
-			}
+			passes.Go(func() { e.endPass(l, e.evacuate(ctx, l)) })
 		}
 	}
 }
 
-// updateLacks returns the lacks that have lasted for AppGrace.
+// endPass allows the next pass for a lack. If this pass has left a session behind, the next waits for AppGrace.
+func (e *evacuator) endPass(l lack, isEmpty bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	delete(e.running, l)
+	if !isEmpty {
+		e.since[l] = e.d.cfg.Clock.Now()
+	}
+}
+
+// updateLacks returns the lacks that have lasted for AppGrace and have no pass under way. The caller must run a pass
+// for each, and then call endPass.
 func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
 	var workers []*wire.WorkerRow
 	e.d.cfg.View(func(s *store.Reader) { workers = s.Workers() })
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	before, prefixes := e.since, store.AppsOfActive(workers)
 	e.since = map[lack]time.Duration{}
 	for _, w := range workers {
@@ -63,7 +86,8 @@ func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
 				since = now
 			}
 			e.since[l] = since
-			if now-since >= AppGrace {
+			if now-since >= AppGrace && !e.running[l] {
+				e.running[l] = true
 				due = append(due, l)
 			}
 		}
@@ -120,9 +144,7 @@ const evacuationBy = "evacuation of a node without the app"
 
 // move moves the idle sessions in one command, and each other session by a migration.
 func (e *evacuator) move(ctx context.Context, sessions []store.Summary, targets []*wire.Owner) {
-	batch, cancel := context.WithTimeout(ctx, idleBatchTimeout)
-	defer cancel()
-	notIdle, err := e.d.MoveIdle(batch, sessions, targets, evacuationBy)
+	notIdle, err := e.moveIdle(ctx, sessions, targets)
 	if err != nil {
 		e.d.cfg.Log.Warn("sessions cannot leave a node that has no app for them", "err", err)
 	}
@@ -138,20 +160,36 @@ func (e *evacuator) move(ctx context.Context, sessions []store.Summary, targets 
 	}
 }
 
-// migrate moves a session, unless its owner has an app again. A client that cannot follow must not keep the session from
-// its app, so it is disconnected (P9).
-func (e *evacuator) migrate(ctx context.Context, session string) {
-	req := migrate.Request{Session: session, Reason: wire.Reason_REASON_PLANNED_MAINTENANCE, By: evacuationBy}
-	for lacks := false; ; req.Disconnect = true {
-		e.d.cfg.View(func(s *store.Reader) {
-			sum, _ := s.Session(session)
-			lacks = sum.Valid && s.LacksApp(s.Worker(sum.Owner.GetWorker()), session)
-		})
-		if !lacks {
-			return
-		}
-		if _, err := e.d.Migrate(ctx, req); req.Disconnect || wire.CodeOf(err) != wire.Code_CLIENT_CANNOT_REACH {
-			return // the director logs a failure, and the next pass retries
-		}
+// moveIdle is Director.MoveIdle, for one batch of a worker at a time. The log refuses a batch that another has overtaken.
+func (e *evacuator) moveIdle(ctx context.Context, sessions []store.Summary, targets []*wire.Owner) (notIdle []string, err error) {
+	turn := e.idleTurnOf(sessions[0].Owner.GetWorker())
+	turn <- struct{}{}
+	defer func() { <-turn }()
+	ctx, cancel := context.WithTimeout(ctx, idleBatchTimeout)
+	defer cancel()
+	return e.d.MoveIdle(ctx, sessions, targets, evacuationBy)
+}
+
+func (e *evacuator) idleTurnOf(worker string) chan struct{} {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.idleTurns[worker] == nil {
+		e.idleTurns[worker] = make(chan struct{}, 1)
 	}
+	return e.idleTurns[worker]
+}
+
+// migrate moves a session, unless its owner has an app again. Nobody is served until then, so the move waits for no
+// client: the source disconnects them, and they attach again (P11).
+func (e *evacuator) migrate(ctx context.Context, session string) {
+	var lacksApp bool
+	e.d.cfg.View(func(s *store.Reader) {
+		sum, _ := s.Session(session)
+		lacksApp = sum.Valid && s.LacksApp(s.Worker(sum.Owner.GetWorker()), session)
+	})
+	if !lacksApp {
+		return
+	}
+	req := migrate.Request{Session: session, Reason: wire.Reason_REASON_PLANNED_MAINTENANCE, By: evacuationBy, Disconnect: true}
+	_, _ = e.d.Migrate(ctx, req) // the director logs a failure, and the next pass retries
 }

@@ -1,8 +1,10 @@
 package director
 
 import (
+	"context"
 	"fmt"
 	"maps"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,6 +62,53 @@ func TestSessionsGoWhereTheirAppIs(t *testing.T) {
 			})
 		})
 	}
+}
+
+// P11: the clients may have lost the node for the same reason as the app.
+func TestEvacuationWaitsForNoClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := appWorld(t)
+		w.open("basket:1", "n1", false) // its batch of idle sessions is due together with that of the carts
+		w.reportApps("n1", "basket:", "cart:")
+		w.reportApps("n3", "basket:", "cart:")
+		w.set("warm", hang)
+		_, end := w.director()
+		defer end()
+		w.reportApps("n1")
+		time.Sleep(AppGrace + 3*evacuateEvery)
+		w.wantCarts("n3")
+		if owner := w.row("basket:1").GetOwner().GetWorker(); owner != "n3" {
+			t.Errorf("the basket is on %s", owner)
+		}
+	})
+}
+
+func TestSlowEvacuationDelaysNoOtherType(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := appWorld(t)
+		w.open("basket:1", "n1", true)
+		w.reportApps("n1", "basket:", "cart:")
+		w.reportApps("n3", "basket:", "cart:")
+		var prepares atomic.Int32
+		w.set("prepare", func(ctx context.Context) error {
+			if prepares.Add(1) == 1 {
+				return hang(ctx)
+			}
+			return nil
+		})
+		_, end := w.director()
+		defer end()
+
+		// The basket loses its app first, so its move is the one that hangs.
+		w.reportApps("n1", "cart:")
+		time.Sleep(2 * evacuateEvery)
+		w.reportApps("n1")
+		time.Sleep(AppGrace + 3*evacuateEvery)
+		w.wantCarts("n3")
+		if active := w.active(); len(active) != 1 || active[0].GetSession() != "basket:1" {
+			t.Errorf("the moves under way are %v, want that of the basket", active)
+		}
+	})
 }
 
 func TestNoMoveTakesASessionFromItsApp(t *testing.T) {
