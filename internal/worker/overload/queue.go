@@ -128,7 +128,8 @@ func (q *Queue) checkOverload(now time.Duration) bool {
 // before it calls again: between twice Target and a second.
 //
 // In an overload, a call is refused while the oldest work is late, or while the queue holds more than the bottleneck
-// serves in about half a second. A caller that asks for no more than its share is never refused.
+// serves in about half a second. A caller that asks for no more than its share is never refused. Neither is a
+// caller that calls rarely, while the reserve for such calls lasts; see shares.
 func (q *Queue) Admit(caller wire.CallerKey) (retryAfter time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -137,11 +138,15 @@ func (q *Queue) Admit(caller wire.CallerKey) (retryAfter time.Duration) {
 		q.shares.asked = nil
 		return 0
 	}
-	if q.shares.ask(caller, now) || len(q.waiting) <= q.floor {
+	isWithinShare, isRare := q.shares.ask(caller, now)
+	if isWithinShare || len(q.waiting) <= q.floor {
 		return 0
 	}
 	wait := q.wait(now)
 	if wait <= Target && float64(len(q.waiting)) <= q.shares.served/4 {
+		return 0
+	}
+	if isRare && q.shares.takeReserve() {
 		return 0
 	}
 	q.overloadedUntil = now + HoldTime

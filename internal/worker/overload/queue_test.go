@@ -1,6 +1,7 @@
 package overload
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -113,6 +114,32 @@ func TestACallerWithinItsShareIsNotRefused(t *testing.T) {
 	s.run(10*time.Second, rates)
 	if s.refused["light"] > 0 || s.served["flood"] < 8*capacity || s.longestWait > 6*Target {
 		t.Errorf("served %v, refused %v, after up to %v", s.served, s.refused, s.longestWait)
+	}
+}
+
+// The bottleneck serves 40 calls a second, so a share is about one call in a second, or far less.
+func TestARareCallerIsNotRefused(t *testing.T) {
+	for _, heavyCallers := range []int{24, 90} {
+		s := newServer(25 * time.Millisecond)
+		for i := range 6000 {
+			if i == 1000 {
+				s.longestWait = 0 // the first burst has been served
+			}
+			s.call(fmt.Sprint("heavy", i%heavyCallers))
+			// Once each heavy caller has called in the overload, six others call once in three seconds.
+			if i >= 250 && i%100 == 50 {
+				s.call(fmt.Sprint("light", i/100%6))
+			}
+			s.run(5*time.Millisecond, nil)
+		}
+		for i := range 6 {
+			if n := s.refused[fmt.Sprint("light", i)]; n > 0 {
+				t.Errorf("beside %d heavy callers, %d calls of light caller %d were refused", heavyCallers, n, i)
+			}
+		}
+		if s.longestWait > 10*Target {
+			t.Errorf("beside %d heavy callers, a call has waited for %v", heavyCallers, s.longestWait)
+		}
 	}
 }
 
