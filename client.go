@@ -73,7 +73,8 @@ func nodeInfo(i *wire.NodeInfo) NodeInfo {
 type Client struct{ c *client.Client }
 
 // Dial connects to the first node of Addrs that answers, and learns the others
-// from it. The client uses QUIC, so the network must let UDP through to the nodes' user ports.
+// from it. While the client has sessions, it learns of new nodes within a minute.
+// The client uses QUIC, so the network must let UDP through to the nodes' user ports.
 func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	if len(cfg.Addrs) == 0 {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "Addrs is empty: give the user address of any node")

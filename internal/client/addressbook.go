@@ -16,6 +16,9 @@ const (
 	// listAge is the age at which a client in use refreshes its list of nodes.
 	// Nodes come and go while its connections stay open.
 	listAge = 30 * time.Second
+	// loneListAge replaces listAge while the list has only one node, whose loss
+	// would leave the client without any.
+	loneListAge = 5 * time.Second
 )
 
 // addressBook holds the addresses of the cluster's nodes, and chooses among
@@ -153,6 +156,16 @@ func (b *addressBook) nextHello(now time.Duration, picked string) string {
 		return picked
 	}
 	return ""
+}
+
+// refreshAge returns the age at which the present list of nodes is old.
+func (b *addressBook) refreshAge() time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.nodes) <= 1 {
+		return loneListAge
+	}
+	return listAge
 }
 
 // hasOthers reports whether there are addresses that are not in some. If seeds

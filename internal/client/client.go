@@ -174,6 +174,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 		_ = c.Close()
 		return nil, err
 	}
+	c.wg.Go(func() { c.followNodes(c.pool.Context()) })
 	return c, nil
 }
 
@@ -275,6 +276,28 @@ func (c *Client) refreshNodes(ctx context.Context, addr string, f rpcnet.DialOpt
 	if err := c.sendHello(ctx, addr); err != nil {
 		c.log.Debug("hello failed", "addr", addr, "err", err)
 	}
+}
+
+// followNodes refreshes the list of nodes until ctx ends, because sessions that
+// stay attached cause no other Hello. It uses only open connections, and lets
+// those of a client without sessions close.
+func (c *Client) followNodes(ctx context.Context) {
+	for {
+		age := c.book.refreshAge()
+		if env.Sleep(ctx, c.cfg.Clock, age+c.jitter(age)) != nil {
+			return
+		}
+		addrs := c.book.others(c.cfg.Clock.Now(), "", false)
+		if i := slices.IndexFunc(addrs, c.pool.HasConnTo); i >= 0 && c.hasSessions() {
+			c.refreshNodes(ctx, addrs[i], rpcnet.DialOptions{})
+		}
+	}
+}
+
+func (c *Client) hasSessions() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.sessions) > 0
 }
 
 // sendHello sends Hello to addr, and records the nodes in the response.

@@ -104,6 +104,7 @@ export const net = {
       silent: new Set(),
       leaderless: new Set(),
       hello: {},
+      hellos: 0,
     })
   },
   get open() {
@@ -135,8 +136,10 @@ class Channel {
       const [[kind, body]] = Object.entries(decode(bytes)),
         frame = { kind: Number(kind), ...decode(body) }
       if (frame.kind === PUSH_ACK) this.ack = frame
-      else if (frame.kind === HELLO) net.silent.has(this.host) || setImmediate(() => this.end({ 1: net.hello }))
-      else if (this.frames.push(frame) && [OPEN, ATTACH].includes(frame.kind)) net.waiting.push(this)
+      else if (frame.kind === HELLO) {
+        net.hellos++
+        if (!net.silent.has(this.host)) setImmediate(() => this.end({ 1: net.hello }))
+      } else if (this.frames.push(frame) && [OPEN, ATTACH].includes(frame.kind)) net.waiting.push(this)
     })
   }
 

@@ -475,6 +475,55 @@ test('a page learns the other nodes, but not behind a proxy', async () => {
   }
 })
 
+const listOf = names => ({ 3: node('a'), 4: [...names].map(node) })
+
+/** Lets time pass on a channel whose node is well. */
+async function idle(channel, seconds) {
+  for (let i = 0; i < seconds; i++) {
+    channel.send(heartbeat)
+    await pass(1000)
+  }
+}
+
+/** Ends the node of a channel, and returns the hosts that the page dials until it has attached again. */
+async function hostsAfterCrash(channel) {
+  const before = net.sockets.length
+  net.refusing.add(channel.host)
+  channel.socket.drop()
+  await pass(500)
+  net.refusing.clear()
+  ;(await accept(ATTACH)).end(bye('revoked'))
+  return new Set(net.sockets.slice(before).map(socket => socket.host))
+}
+
+for (const [former, seconds] of [
+  ['a', 11],
+  ['ab', 61],
+])
+  test(`an idle page that knows the nodes "${former}" follows the cluster within ${seconds} s`, async () => {
+    net.hello = listOf(former)
+    const { a } = await joined({ nodes: 'http://a:7400' })
+    await pass(5)
+    net.hello = listOf('ac')
+    await idle(a, seconds)
+    assert.ok(net.hellos <= 3 && net.sockets.length === 1)
+    assert.deepEqual(await hostsAfterCrash(a), new Set('c'))
+  })
+
+test('a node that is alone after a restore does not make a page forget the others', async () => {
+  net.hello = listOf('ac')
+  const { a } = await joined({ nodes: 'http://a:7400' })
+  await pass(5)
+  net.hello = listOf('a')
+  net.refusing.add('c')
+  a.socket.drop()
+  const restored = await accept(ATTACH)
+  restored.send(attached('a', 6))
+  await pass(5)
+  net.refusing.clear()
+  assert.deepEqual(await hostsAfterCrash(restored), new Set('c'))
+})
+
 test('a node that does not accept gets a rival, and is hung up on', async () => {
   net.silent.add('a')
   for (let i = 0; i < 10; i++) {

@@ -1,7 +1,7 @@
 import { BatonError } from './errors.js'
 import type { Frame } from './frames.js'
 import { hangUp, Socket } from './socket.js'
-import { after, now, Pause, roundDelayMs } from './time.js'
+import { after, jittered, now, Pause, roundDelayMs } from './time.js'
 
 /** A node that has not accepted the WebSocket after so long gets the next node as a rival. */
 const headStartMs = 250
@@ -10,6 +10,9 @@ const responseMsMin = 1000,
 /** A node that responds is left at most once in a period, which doubles while doubts go on. */
 const patienceMsMin = 1000,
   patienceMsMax = 30_000
+/** The list of nodes is requested again within so long. A node that is alone is asked sooner, because it has no substitute. */
+const listAgeMs = 60_000,
+  loneListAgeMs = 10_000
 
 export interface ConnectionUser {
   /** No node has accepted a connection in a whole round. */
@@ -29,6 +32,7 @@ export class Connection {
   #socket: Socket | undefined
   #dialing: Promise<void> | undefined
   #stopRace = (): void => {}
+  #cancelHello: (() => void) | undefined
   #responseMs: number | undefined
   #patienceMs = patienceMsMin
   #doubtedAt = -Infinity
@@ -175,16 +179,35 @@ export class Connection {
       closed: socket => {
         if (socket !== this.#socket) return
         this.#socket = undefined
+        this.#cancelHello?.()
         this.#demote(url)
       },
     }))
+    this.#cancelHello?.()
+    this.#sendHello(socket, true)
+    this.onConnect(url)
+    former?.close()
+  }
+
+  /** Asks for the list of nodes, and again from time to time: nodes come and go while the WebSocket stays open. */
+  #sendHello(socket: Socket, isFirst = false): void {
+    let ageMs = loneListAgeMs
     socket.open(
-      { isWaiting: () => true, lost() {}, frame: (_, frame) => frame.kind === 'hello' && this.#learn(url, frame) },
+      {
+        isWaiting: () => isFirst,
+        frame: (_, frame) => {
+          if (frame.kind !== 'hello') return
+          if (frame.nodes.length > 1) ageMs = listAgeMs
+          this.#learn(socket.url, frame)
+        },
+        // The node ends the channel after its response, and also if it refuses the request.
+        lost: () => {
+          if (socket === this.#socket) this.#cancelHello = after(jittered(ageMs), () => this.#sendHello(socket))
+        },
+      },
       'hello',
       { version: 1 },
     )
-    this.onConnect(url)
-    former?.close()
   }
 
   /**
@@ -196,9 +219,11 @@ export class Connection {
       isSecure = protocol === 'https:',
       ip = /^[\d.]+$|:/
     if (pathname !== '/' || Number(port || (isSecure ? 443 : 80)) !== self.port) return
-    this.#direct = nodes
+    const listed = nodes
       .filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname)))
       .map(({ host, port }) => `${protocol}//${host.includes(':') ? `[${host}]` : host}:${port}`)
+    // A node that is alone, as after a restore, may soon be joined by the former nodes.
+    this.#direct = nodes.length > 1 ? listed : [...new Set([...listed, ...this.#direct])]
     this.#learned = shuffle(this.#direct.filter(url => !this.#given.includes(url)))
   }
 }
