@@ -1,11 +1,12 @@
 package baton
 
 import (
-	"encoding/json"
 	"fmt"
 	"reflect"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/internal/wire/codec"
 )
 
 // Codec encodes the values of typed methods, topics, keys and tasks. It must be safe for
@@ -19,21 +20,14 @@ type Codec interface {
 var (
 	// JSON is the default Codec. It uses encoding/json, and also accepts no bytes at all for the
 	// type struct{}, so that a method without a request needs no payload.
-	JSON Codec = jsonCodec{}
+	//
+	// A handler or a task cannot store a value that would come back changed, such as a string that is
+	// not UTF-8, or an integer beyond 2^53 in an interface: that fails with [CodeBadPayload].
+	// docs/reference/go.md says what JSON does not keep.
+	JSON Codec = codec.JSON{}
 	// Protobuf is the Codec for pointers to generated Protocol Buffers messages.
 	Protobuf Codec = protobufCodec{}
 )
-
-type jsonCodec struct{}
-
-func (jsonCodec) Marshal(v any) ([]byte, error) { return json.Marshal(v) }
-
-func (jsonCodec) Unmarshal(data []byte, v any) error {
-	if _, empty := v.(*struct{}); empty && len(data) == 0 {
-		return nil
-	}
-	return json.Unmarshal(data, v)
-}
 
 type protobufCodec struct{}
 

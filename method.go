@@ -72,7 +72,7 @@ type Sender interface {
 // Send sends a message from a handler, which runs the method on another session; see
 // server.Tx.Send. The response is discarded.
 func (m TypedMethod[Req, Res]) Send(tx Sender, session string, req Req) error {
-	payload, err := codec.Encode(m.codec, req, "request", m.name)
+	payload, err := codec.EncodeStored(m.codec, req, "request", m.name)
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func (l TypedList[T]) WithCodec(c baton.Codec) TypedList[T] {
 
 // Append adds v to the end of the list, and returns its number. It reads no item.
 func (l TypedList[T]) Append(tx *Tx, v T) (int64, error) {
-	value, err := l.c.encode(v)
+	value, err := l.c.encode(v, func() ([]byte, error) { return nil, nil })
 	if err != nil {
 		return 0, err
 	}
@@ -56,6 +56,7 @@ func (l TypedList[T]) Get(from Source, n int64) (v T, ok bool, err error) {
 }
 
 // Set replaces the item with the number n. It fails with [baton.CodeBadKey] if the list has no such item.
+// It keeps unknown fields like [TypedKey.Set].
 func (l TypedList[T]) Set(tx *Tx, n int64, v T) error { return l.c.set(tx, listKey(n), v) }
 
 // Len returns the number of items. It reads no item.
@@ -138,7 +139,7 @@ func (m TypedMap[T]) Get(from Source, key string) (v T, ok bool, err error) {
 	return m.c.get(from, key)
 }
 
-// Set adds or replaces the item with a key.
+// Set adds or replaces the item with a key. It keeps unknown fields like [TypedKey.Set].
 func (m TypedMap[T]) Set(tx *Tx, key string, v T) error { return m.c.set(tx, key, v) }
 
 // Delete removes the item with a key, and reports whether the map had it.
@@ -201,11 +202,12 @@ func newCollection[T any](name string, isList bool) collection[T] {
 	return c
 }
 
-func (c collection[T]) encode(v T) ([]byte, error) {
+// encode encodes an item. readStored returns the item that it replaces, or nil.
+func (c collection[T]) encode(v T, readStored func() ([]byte, error)) ([]byte, error) {
 	if c.codec == nil {
 		return any(v).([]byte), nil
 	}
-	return codec.Encode(c.codec, v, "item", c.id.Name)
+	return codec.EncodeOver(c.codec, v, readStored, "item", c.id.Name)
 }
 
 func (c collection[T]) decode(value []byte) (T, error) {
@@ -217,7 +219,17 @@ func (c collection[T]) decode(value []byte) (T, error) {
 }
 
 func (c collection[T]) set(tx *Tx, key string, v T) error {
-	value, err := c.encode(v)
+	value, err := c.encode(v, func() ([]byte, error) {
+		if tx.isUpgrade || !handler.IsKey(key) {
+			return nil, nil
+		}
+		// SetItem counts the former item against the handler's limits, so this read does not.
+		page, err := tx.view().Unbounded().Read(&wire.Read{Collection: c.id.Name, List: c.id.IsList, Key: key})
+		if err != nil || len(page.GetItems()) == 0 {
+			return nil, err
+		}
+		return page.Items[0].GetValue(), nil
+	})
 	if err != nil {
 		return err
 	}

@@ -115,6 +115,7 @@ func (m *Mux) dispatch(r Request) ([]byte, error) {
 	case KindExpiry:
 		return nil, m.onExpiry(r.Tx)
 	case KindUpgrade:
+		r.Tx.isUpgrade = true
 		return nil, m.onUpgrade(r.Tx, r.from)
 	}
 	switch {

@@ -13,7 +13,8 @@ package server
 // behind. Its writes commit once, together with the new version. After an error, a panic or the time limit
 // nothing is written: calls and queries fail with [baton.ErrUpgradeFailed], other work waits, and upgrade
 // runs again after a pause that doubles from a second to a minute. upgrade may be nil if the handlers
-// read older state as it is.
+// read older state as it is. In upgrade, the Set of a typed key or item drops the stored fields that its
+// type does not declare.
 func (m *Mux) SetStateVersion(version uint32, upgrade func(tx *Tx, from uint32) error) {
 	if version == 0 {
 		panic("baton: a declared state version is at least 1")

@@ -54,11 +54,7 @@ func GroupStep[T any](name string, run func(ctx context.Context, idempotencyKey 
 		if err != nil {
 			return nil, err
 		}
-		data, err := codec.Encode(baton.JSON, v, "result", name)
-		if err == nil {
-			_, err = codec.Decode[T](baton.JSON, data, "result", name)
-		}
-		return data, err
+		return codec.EncodeStored(baton.JSON, v, "result", name)
 	}
 	step.decode = func(data []byte) (err error) {
 		if result != nil {
@@ -132,7 +128,7 @@ func (t *TaskCtx) readOutcome(key string, outcome json.RawMessage, decode func([
 // together with the step's outcome, so the handler takes effect once, however often the task runs. If the handler fails
 // with a [baton.AppError], the step fails without a retry. Otherwise Commit is like [Step].
 func Commit[Req, Res any](t *TaskCtx, name string, m baton.TypedMethod[Req, Res], req Req) (res Res, _ error) {
-	payload, err := codec.Encode(m.Codec(), req, "request", m.Name())
+	payload, err := codec.EncodeStored(m.Codec(), req, "request", m.Name())
 	if err != nil {
 		return res, err
 	}
@@ -183,7 +179,7 @@ func (t *TaskCtx) HasReached(name string) bool {
 // task need not be waiting yet. Resolve fails with [baton.CodeWaitEnded] if the wait has a value or has timed out, and
 // if the task has ended or was not started.
 func (t TypedTask[In]) Resolve(tx *Tx, wait string, value any) error {
-	data, err := codec.Encode(baton.JSON, value, "value", wait)
+	data, err := codec.EncodeStoredAny(baton.JSON, value, "value", wait)
 	if err != nil {
 		return err
 	}

@@ -166,7 +166,7 @@ func (s *Stream[Out]) Send(m Out) error {
 // SetData stores v with the stream, as up to 4 KiB of JSON. It fails with [baton.ErrStreamEnded], BAD_PAYLOAD or
 // VALUE_TOO_LARGE.
 func (s *Stream[Out]) SetData(v any) error {
-	data, err := codec.Encode(baton.JSON, v, "data", s.info.Name)
+	data, err := codec.EncodeStoredAny(baton.JSON, v, "data", s.info.Name)
 	if err != nil {
 		return err
 	}
@@ -230,7 +230,7 @@ func (s StreamSender[Out]) Send(m Out, checkpoint any) error {
 	if err != nil {
 		return err
 	}
-	saved, err := codec.Encode(baton.JSON, checkpoint, "checkpoint", s.attempt.Name)
+	saved, err := codec.EncodeStoredAny(baton.JSON, checkpoint, "checkpoint", s.attempt.Name)
 	if err != nil {
 		return err
 	}

@@ -62,7 +62,7 @@ func Task[In, Out any](
 		if err != nil {
 			return nil, err
 		}
-		result, err := codec.Encode(def.codec, out, "result", name)
+		result, err := codec.EncodeStored(def.codec, out, "result", name)
 		return result, Permanent(err)
 	}
 	def.done = func(tx *Tx, result []byte, err error) error {
@@ -139,7 +139,7 @@ func (t TypedTask[In]) WithKey(key string) TypedTask[In] {
 // state until the task has ended. A session has up to 256 tasks and alarms, and does not expire
 // while it has any.
 func (t TypedTask[In]) Start(tx *Tx, in In) error {
-	input, err := codec.Encode(t.codec, in, "input", t.name)
+	input, err := codec.EncodeStored(t.codec, in, "input", t.name)
 	if err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ func (t *TaskCtx) Query(ctx context.Context, method string, payload []byte, _ ..
 // the checkpoint. A checkpoint counts towards the session's state; if it does not fit, Checkpoint
 // fails with STATE_TOO_LARGE and the attempt may continue.
 func (t *TaskCtx) Checkpoint(v any) error {
-	value, err := codec.Encode(baton.JSON, v, "checkpoint", t.attempt.Name)
+	value, err := codec.EncodeStoredAny(baton.JSON, v, "checkpoint", t.attempt.Name)
 	if err != nil {
 		return err
 	}

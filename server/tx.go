@@ -37,6 +37,7 @@ type Tx struct {
 	tx              *handler.Tx
 	sender, taskKey string
 	task            *handler.EndedTask
+	isUpgrade       bool // the hook of SetStateVersion runs, so typed writes drop unknown fields
 }
 
 func (tx *Tx) view() *handler.View    { return tx.tx.View() }

@@ -80,9 +80,20 @@ func (k TypedKey[T]) Lookup(r Source) (v T, ok bool, err error) {
 	return v, ok, err
 }
 
-// Set sets the key's value; see [Tx.Put].
+// Set sets the key's value; see [Tx.Put]. It fails with [baton.CodeBadPayload] if v would come back changed; see [baton.JSON].
+//
+// With JSON, Set keeps the stored fields that T does not declare, at any depth, so that an older build does not erase the
+// fields of a newer one. Such a field stays under the same field names and map keys. Set fails with CodeBadPayload if v
+// lacks the field's object, or if that is in an element of a slice that has changed. To drop unknown fields, call Delete
+// before Set, or call Set in the hook of [Mux.SetStateVersion].
 func (k TypedKey[T]) Set(tx *Tx, v T) error {
-	value, err := codec.Encode(k.codec, v, "value", k.name)
+	readStored := func() (stored []byte, _ error) {
+		if !tx.isUpgrade {
+			stored, _ = tx.Get(k.name)
+		}
+		return stored, nil
+	}
+	value, err := codec.EncodeOver(k.codec, v, readStored, "value", k.name)
 	if err != nil {
 		return err
 	}

@@ -1,12 +1,30 @@
-// Package codec gives the failures of a baton.Codec their error code.
+// Package codec gives the failures of a baton.Codec their error code, and keeps stored JSON from losing data.
 package codec
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"encoding/json"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
 
 // Codec is baton.Codec.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error
+}
+
+// JSON is baton.JSON.
+type JSON struct{}
+
+// Marshal implements Codec.
+func (JSON) Marshal(v any) ([]byte, error) { return json.Marshal(v) }
+
+// Unmarshal implements Codec.
+func (JSON) Unmarshal(data []byte, v any) error {
+	if _, empty := v.(*struct{}); empty && len(data) == 0 {
+		return nil
+	}
+	return json.Unmarshal(data, v)
 }
 
 // Encode fails with BAD_PAYLOAD. The error names v as the role, such as "request", of name.

@@ -1,0 +1,300 @@
+package codec
+
+import (
+	"bytes"
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"reflect"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// EncodeStored is Encode for a value that is stored, and later decoded as a T. With the codec JSON, it also fails if
+// the value would come back changed (P2).
+func EncodeStored[T any](c Codec, v T, role, name string) ([]byte, error) {
+	return encodeAs(c, v, reflect.TypeFor[T](), role, name)
+}
+
+// EncodeStoredAny is EncodeStored for a caller that does not know the reader's type. It assumes the type that v has.
+func EncodeStoredAny(c Codec, v any, role, name string) ([]byte, error) {
+	return encodeAs(c, v, reflect.TypeOf(v), role, name)
+}
+
+// replacement is what encoding/json writes for a byte that is not UTF-8. It does not escape a real U+FFFD.
+var replacement = []byte(`\ufffd`)
+
+func encodeAs(c Codec, v any, t reflect.Type, role, name string) ([]byte, error) {
+	data, err := Encode(c, v, role, name)
+	if err != nil || c != (JSON{}) || v == nil {
+		return data, err
+	}
+	if !describeType(t).needsCheck && !bytes.Contains(data, replacement) {
+		return data, nil
+	}
+	if p := checkDecoding(data, v, t); p != nil {
+		return nil, p.refuse(role, name)
+	}
+	return data, nil
+}
+
+// problem is the reason why a part of a value cannot be stored.
+type problem struct {
+	path string // such as ".Items[2]"
+	text string // continues a sentence that begins with the path
+}
+
+// under adds a step to the start of the path. p may be nil.
+func (p *problem) under(format string, step any) *problem {
+	if p != nil {
+		p.path = fmt.Sprintf(format, step) + p.path
+	}
+	return p
+}
+
+func (p *problem) refuse(role, name string) error {
+	subject := cmp.Or(strings.TrimPrefix(p.path, "."), "it")
+	return wire.Errorf(wire.Code_BAD_PAYLOAD, "cannot store the %s of %q: %s %s", role, name, subject, p.text)
+}
+
+// checkDecoding decodes data as the type t, and compares the result with v.
+func checkDecoding(data []byte, v any, t reflect.Type) *problem {
+	original := reflect.New(t).Elem()
+	if v != nil {
+		original.Set(reflect.ValueOf(v))
+	}
+	return comparison{}.decodeAndCompare(original, data)
+}
+
+// comparison compares a value with what its JSON decodes to. It ignores what JSON is not meant to keep: unexported
+// fields beside exported ones, the difference between nil and empty, and the type of the value in an interface.
+type comparison struct {
+	isInInterface bool // the reader gets each number as a float64
+	// visited has the pointers that were followed inside a type that encodes itself, where they may form a cycle.
+	visited map[any]bool
+}
+
+const (
+	notUTF8   = "is not UTF-8: use a []byte"
+	rounded   = "would be rounded, because a number in an interface comes back as a float64: use a field of the number's type, or a string"
+	different = "would come back changed: give each field its own name in JSON, and name a field that has MarshalJSON instead of embedding it"
+)
+
+func (c comparison) decodeAndCompare(original reflect.Value, data []byte) *problem {
+	back := reflect.New(original.Type())
+	if err := json.Unmarshal(data, back.Interface()); err != nil {
+		return &problem{text: fmt.Sprintf("could not be read again (%v): use a concrete type that JSON can decode", err)}
+	}
+	return c.compare(original, back.Elem())
+}
+
+func (c comparison) compare(original, back reflect.Value) *problem {
+	t := original.Type()
+	if original.CanInterface() && (encodesItself(t) || t == reflect.TypeFor[json.Number]()) && !hasPromotedEncoding(original) {
+		if isSameJSON(marshal(original), marshal(back)) || reflect.DeepEqual(original.Interface(), back.Interface()) {
+			return nil
+		}
+		if c.visited == nil {
+			c.visited = map[any]bool{}
+		}
+		p := c.compareByKind(original, back) // the encoding may differ from call to call
+		if p != nil && p.path == "" && p.text != notUTF8 {
+			p.text = fmt.Sprintf("would come back changed: let %v decode what it encodes, and keep large numbers out of interfaces", t)
+		}
+		return p
+	}
+	return c.compareByKind(original, back)
+}
+
+func (c comparison) compareByKind(original, back reflect.Value) *problem {
+	switch original.Kind() {
+	case reflect.Pointer:
+		if original.IsNil() && back.IsNil() {
+			return nil
+		}
+		if c.visited != nil && original.CanInterface() {
+			pair := [2]any{original.Interface(), back.Interface()}
+			if c.visited[pair] {
+				return nil
+			}
+			c.visited[pair] = true
+		}
+		return c.compare(dereference(original), dereference(back))
+	case reflect.Interface:
+		return c.compareInterfaces(original, back)
+	case reflect.Struct:
+		if isOpaque(original.Type()) && !original.IsZero() {
+			return &problem{text: fmt.Sprintf("is a %v, which has no exported fields: export them, or use another type", original.Type())}
+		}
+		return c.compareFields(original, back)
+	case reflect.Map:
+		return c.compareMaps(original, back)
+	case reflect.Slice, reflect.Array:
+		if original.Len() != back.Len() {
+			return &problem{text: different}
+		}
+		if original.Type() == reflect.TypeFor[[]byte]() && bytes.Equal(original.Bytes(), back.Bytes()) {
+			return nil
+		}
+		for i := range original.Len() {
+			if p := c.compare(original.Index(i), back.Index(i)); p != nil {
+				return p.under("[%d]", i)
+			}
+		}
+		return nil
+	}
+	switch {
+	case c.isInInterface && isLargeInteger(original):
+		return &problem{text: rounded}
+	case original.Kind() == reflect.String && !utf8.ValidString(original.String()):
+		return &problem{text: notUTF8}
+	case !original.Comparable() || !original.Equal(back):
+		return &problem{text: different}
+	}
+	return nil
+}
+
+// compareInterfaces converts what has come back, such as a map for a struct, to the original's type before it compares.
+func (c comparison) compareInterfaces(original, back reflect.Value) *problem {
+	c.isInInterface = true
+	switch {
+	case original.IsNil() && back.IsNil():
+		return nil
+	case original.IsNil():
+		return &problem{text: different}
+	case isLargeInteger(original.Elem()) && !encodesItself(original.Elem().Type()):
+		return &problem{text: rounded}
+	case !back.IsNil() && back.Elem().Type() == original.Elem().Type():
+		return c.compare(original.Elem(), back.Elem())
+	}
+	return c.decodeAndCompare(original.Elem(), marshal(back))
+}
+
+func (c comparison) compareFields(original, back reflect.Value) *problem {
+	for i := range original.NumField() {
+		f := original.Type().Field(i)
+		name, isInlined := nameField(f)
+		a, b := original.Field(i), back.Field(i)
+		var p *problem
+		switch {
+		case isInlined && a.Kind() == reflect.Pointer && a.IsNil():
+		case isInlined && !(f.IsExported() && encodesItself(dereference(a).Type())):
+			p = c.compareFields(dereference(a), dereference(b))
+		case isInlined || name != "":
+			isQuoted := strings.Contains(f.Tag.Get("json"), ",string")
+			p = comparison{c.isInInterface && !isQuoted, c.visited}.compare(a, b)
+		}
+		if p != nil {
+			return p.under(".%s", f.Name)
+		}
+	}
+	return nil
+}
+
+func (c comparison) compareMaps(original, back reflect.Value) *problem {
+	values := make(map[string]reflect.Value, back.Len())
+	for key, value := range back.Seq2() {
+		values[formatKey(key)] = value
+	}
+	for key, value := range original.Seq2() {
+		name := formatKey(key)
+		if !utf8.ValidString(name) {
+			return &problem{text: "has a key that is not UTF-8: encode the key, for example in hexadecimal"}
+		}
+		if !values[name].IsValid() {
+			return &problem{text: fmt.Sprintf("would lose the key %q: use keys that decode to what they were", name)}
+		}
+		if p := c.compare(value, values[name]); p != nil {
+			return p.under("[%q]", name)
+		}
+	}
+	return nil
+}
+
+func formatKey(key reflect.Value) string {
+	if key.Kind() == reflect.String {
+		return key.String()
+	}
+	if m, ok := reflect.TypeAssert[encoding.TextMarshaler](key); ok {
+		text, _ := m.MarshalText() // the map has been encoded before
+		return string(text)
+	}
+	return string(marshal(key))
+}
+
+// dereference returns what a pointer points to, or the zero value for nil. It returns other values as they are.
+func dereference(v reflect.Value) reflect.Value {
+	switch {
+	case v.Kind() != reflect.Pointer:
+		return v
+	case v.IsNil():
+		return reflect.Zero(v.Type().Elem())
+	}
+	return v.Elem()
+}
+
+// isLargeInteger reports whether v is an integer beyond the range in which a float64 has all integers.
+func isLargeInteger(v reflect.Value) bool {
+	const limit = 1 << 53
+	return v.CanInt() && (v.Int() > limit || v.Int() < -limit) || v.CanUint() && v.Uint() > limit
+}
+
+// hasPromotedEncoding reports whether a struct is encoded as one of its embedded fields alone. That happens to a struct
+// that embeds a time.Time.
+func hasPromotedEncoding(v reflect.Value) bool {
+	if v.Kind() != reflect.Struct || v.NumField() < 2 {
+		return false
+	}
+	for f, field := range v.Fields() {
+		if f.Anonymous && f.IsExported() && encodesItself(dereference(field).Type()) && bytes.Equal(marshal(field), marshal(v)) {
+			return true
+		}
+	}
+	return false
+}
+
+// marshal encodes v, also if its methods have pointer receivers. It returns nil after an error.
+func marshal(v reflect.Value) []byte {
+	p := reflect.New(v.Type())
+	p.Elem().Set(v)
+	data, _ := json.Marshal(p.Interface())
+	return data
+}
+
+// isSameJSON reports whether two texts differ at most in the order of members and in the notation of values.
+func isSameJSON(a, b []byte) bool {
+	if a == nil || b == nil || bytes.Count(a, replacement) != bytes.Count(b, replacement) {
+		return false
+	}
+	return bytes.Equal(a, b) || reflect.DeepEqual(parseExactly(a), parseExactly(b))
+}
+
+// parseExactly decodes valid JSON without rounding its numbers to a float64.
+func parseExactly(text []byte) (tree any) {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.UseNumber()
+	_ = d.Decode(&tree)
+	return normalizeNumbers(tree)
+}
+
+func normalizeNumbers(tree any) any {
+	switch tree := tree.(type) {
+	case json.Number:
+		if n, _, err := big.ParseFloat(string(tree), 10, 1024, big.ToNearestEven); err == nil {
+			return json.Number(n.Text('p', 0))
+		}
+	case []any:
+		for i, v := range tree {
+			tree[i] = normalizeNumbers(v)
+		}
+	case map[string]any:
+		for name, v := range tree {
+			tree[name] = normalizeNumbers(v)
+		}
+	}
+	return tree
+}

@@ -1,0 +1,152 @@
+package codec_test
+
+import (
+	"encoding/json"
+	"errors"
+	"math/big"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/codec"
+)
+
+func store[T any](v T) error {
+	_, err := codec.EncodeStored(codec.JSON{}, v, "value", "k")
+	return err
+}
+
+// set encodes its members in the random order of a map.
+type set map[int]bool
+
+func (s set) MarshalJSON() ([]byte, error) {
+	var members []int
+	for n := range s {
+		members = append(members, n)
+	}
+	return json.Marshal(members)
+}
+
+func (s *set) UnmarshalJSON(data []byte) error {
+	var members []int
+	err := json.Unmarshal(data, &members)
+	*s = set{}
+	for _, n := range members {
+		(*s)[n] = true
+	}
+	return err
+}
+
+type writeOnly int
+
+func (writeOnly) MarshalText() ([]byte, error) { return []byte("red"), nil }
+
+// ring has a cycle that its encoding leaves out, and does not decode what it encodes.
+type ring struct {
+	Next *ring
+	N    int
+}
+
+func (r ring) MarshalJSON() ([]byte, error) { return json.Marshal(map[string]int{"number": r.N}) }
+
+const large = int64(1234567890123456789)
+
+func TestValuesThatWouldChangeAreRefused(t *testing.T) {
+	type hidden struct{ n int }
+	type left struct{ ID int }
+	type right struct{ ID int }
+	type stamped struct {
+		time.Time
+		Note string
+	}
+	type twice struct {
+		left
+		right
+	}
+	type node struct{ Next *node }
+	var deep *node
+	for range 10_001 {
+		deep = &node{deep}
+	}
+	cycle := &ring{N: 1}
+	cycle.Next = cycle
+	for i, c := range []struct {
+		err  error
+		want string
+	}{
+		{store(map[string]any{"id": large}), `["id"] would be rounded`},
+		{store[any](uint64(1<<53 + 1)), "it would be rounded"},
+		{store([]any{[]int64{1234567890123456800}}), "[0][0] would be rounded"},
+		{store([]any{json.Number("1234567890123456789")}), "[0] would come back changed"},
+		{store([]any{json.RawMessage(`{"id":1234567890123456789}`)}), "would come back changed"},
+		{store("\xff\xd8jpeg"), "it is not UTF-8"},
+		{store(struct{ Names []string }{[]string{"a", "\xff"}}), "Names[1] is not UTF-8"},
+		{store(map[string]int{"\xff": 1}), "a key that is not UTF-8"},
+		{store(&hidden{1}), "no exported fields"},
+		{store(map[string]any{"err": errors.New("x")}), "no exported fields"},
+		{store(struct{ Err error }{errors.New("x")}), "could not be read again"},
+		{store(struct{ N big.Int }{*big.NewInt(5)}), "could not be read again"},
+		{store(deep), "could not be read again"},
+		{store(cycle), "N would come back changed"},
+		{store(writeOnly(1)), "could not be read again"},
+		{store(stamped{time.Now(), "x"}), "Note would come back changed"},
+		{store(twice{left{1}, right{2}}), "left.ID would come back changed"},
+	} {
+		if wire.CodeOf(c.err) != wire.Code_BAD_PAYLOAD || !strings.Contains(c.err.Error(), c.want) {
+			t.Errorf("case %d: got %v, want %q", i, c.err, c.want)
+		}
+	}
+}
+
+func TestValuesThatComeBackAreStored(t *testing.T) {
+	type inner struct{ N int }
+	type everything struct {
+		sync.Mutex
+		inner
+		ID      int64
+		At      time.Time
+		Empty   []int `json:",omitempty"`
+		Skipped int   `json:"-"`
+		Raw     json.RawMessage
+		NoRaw   json.RawMessage
+		Big     *big.Int
+		Addr    netip.Addr
+		ByTime  map[time.Time]int
+		Set     set
+		Next    *everything
+		Any     any
+		cache   string
+	}
+	v := &everything{
+		inner: inner{1}, ID: large, At: time.Now(), Empty: []int{}, Skipped: 1, cache: "\xff",
+		Raw: json.RawMessage(`{"b": 1234567890123456789, "a": "\ufffd<"}`),
+		Big: big.NewInt(large), Addr: netip.MustParseAddr("::1"), ByTime: map[time.Time]int{time.Now(): 1},
+		Set: set{1: true, 2: true, 3: true, 4: true}, Next: &everything{},
+	}
+	v.Lock()
+	defer v.Unlock()
+	type quoted struct {
+		ID int64 `json:"id,string"`
+	}
+	for _, v.Any = range []any{
+		nil, 7, int64(1 << 53), 1e300, float64(large), float32(0.1), "\ufffd", `\ufffd`, []byte{0xff}, time.Now(), inner{2},
+		(*inner)(nil), []string(nil), struct{}{}, json.Number("1.50"), json.RawMessage(`{"b":1.0,"a":2}`), quoted{large},
+		map[string]any{"a": []any{1, nil, map[int]bool{1: true}}},
+	} {
+		if err := store(v); err != nil {
+			t.Errorf("with %#v: %v", v.Any, err)
+		}
+	}
+}
+
+func TestOrdinaryValuesAreNotDecoded(t *testing.T) {
+	v := order[part]{Name: `a":{`, Parts: make([]part, 100), ByName: map[string]part{"a": {}}}
+	stored, _ := json.Marshal(v)
+	allocations := testing.AllocsPerRun(100, func() { _, _ = overwrite(stored, v) })
+	if allocations > 20 {
+		t.Errorf("a write takes %v allocations", allocations)
+	}
+}

@@ -1,0 +1,115 @@
+package server_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/server"
+)
+
+func TestValuesThatWouldChangeAreNotStored(t *testing.T) {
+	type object = map[string]any
+	bad := object{"id": int64(1234567890123456789)}
+	method := baton.Method[object, struct{}]("method")
+	refusals := 0
+	expectRefusals := func(errs ...error) {
+		for _, err := range errs {
+			refusals++
+			if baton.CodeOf(err) != baton.CodeBadPayload {
+				t.Errorf("write %d: %v", refusals, err)
+			}
+		}
+	}
+	newMux := func() *server.Mux {
+		mux := server.NewMux()
+		run := func(t *server.TaskCtx, _ object) (object, error) {
+			_, stepErr := server.Step(t, "step", func(context.Context, string) (object, error) { return bad, nil })
+			_, commitErr := server.Commit(t, "commit", method, bad)
+			expectRefusals(stepErr, commitErr, t.Checkpoint(bad))
+			return bad, nil
+		}
+		task := server.Task(mux, "task", run, func(_ *server.Tx, _ object, err error) error {
+			expectRefusals(err)
+			return nil
+		})
+		mux.Handle("write", func(tx *server.Tx, _ []byte) ([]byte, error) {
+			_, err := server.List[object]("list").Append(tx, bad)
+			expectRefusals(err, server.Key[object]("key").Set(tx, bad), server.Map[object]("map").Set(tx, "a", bad))
+			expectRefusals(method.Send(tx, "s", bad), task.Start(tx, bad), task.Resolve(tx, "wait", bad))
+			return nil, task.Start(tx, nil)
+		})
+		return mux
+	}
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		if _, err := c.Open("ada", baton.OpenOptions{ID: "s"}).Call(t.Context(), "write", nil); err != nil {
+			t.Fatal(err)
+		}
+		c.AwaitTasks("s")
+		if refusals != 10 {
+			t.Errorf("%d writes were tried", refusals)
+		}
+	})
+}
+
+func TestOlderTypeKeepsFieldsOfNewerType(t *testing.T) {
+	type older struct{ Name string }
+	type newer struct{ Name, Phone string }
+	var hasUpgrade atomic.Bool
+	newMux := func() *server.Mux {
+		mux := server.NewMux()
+		if hasUpgrade.Load() {
+			mux.SetStateVersion(1, func(tx *server.Tx, _ uint32) error {
+				return errors.Join(server.List[older]("list").Set(tx, 1, older{"d"}), server.Key[older]("key").Set(tx, older{"d"}))
+			})
+		}
+		mux.Handle("newer", func(tx *server.Tx, _ []byte) ([]byte, error) {
+			v := newer{"a", "555"}
+			_, err := server.List[newer]("list").Append(tx, v)
+			return nil, errors.Join(err, server.Key[newer]("key").Set(tx, v), server.Map[newer]("map").Set(tx, "a", v))
+		})
+		mux.Handle("older", func(tx *server.Tx, _ []byte) ([]byte, error) {
+			v := older{"b"}
+			return nil, errors.Join(
+				server.List[older]("list").Set(tx, 1, v), server.Key[older]("key").Set(tx, v), server.Map[older]("map").Set(tx, "a", v))
+		})
+		mux.Handle("delete", func(tx *server.Tx, _ []byte) ([]byte, error) {
+			key, items := server.Key[older]("key"), server.Map[older]("map")
+			key.Delete(tx)
+			_, err := items.Delete(tx, "a")
+			return nil, errors.Join(err, key.Set(tx, older{"c"}), items.Set(tx, "a", older{"c"}))
+		})
+		mux.Handle("read", func(tx *server.Tx, _ []byte) ([]byte, error) {
+			a, keyErr := server.Key[newer]("key").Get(tx)
+			b, _, mapErr := server.Map[newer]("map").Get(tx, "a")
+			c, _, listErr := server.List[newer]("list").Get(tx, 1)
+			return []byte(a.Name + a.Phone + b.Name + b.Phone + c.Name + c.Phone), errors.Join(keyErr, mapErr, listErr)
+		})
+		return mux
+	}
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		s := c.Open("ada", baton.OpenOptions{ID: "s"})
+		for _, step := range [][2]string{{"newer", "a555a555a555"}, {"older", "b555b555b555"}, {"delete", "ccb555"}} {
+			if _, err := s.Call(t.Context(), step[0], nil); err != nil {
+				t.Fatal(err)
+			}
+			if reply, err := s.Call(t.Context(), "read", nil); string(reply.Payload) != step[1] {
+				t.Errorf("after %s: %s, %v", step[0], reply.Payload, err)
+			}
+		}
+
+		if _, err := s.Call(t.Context(), "newer", nil); err != nil {
+			t.Fatal(err)
+		}
+		hasUpgrade.Store(true)
+		for range 3 { // a node restarts with the new build, and later gets the session
+			c.CrashOwner("s")
+		}
+		if reply, err := s.Call(t.Context(), "read", nil); string(reply.Payload) != "da555d" {
+			t.Errorf("after the upgrade: %s, %v", reply.Payload, err)
+		}
+	})
+}
