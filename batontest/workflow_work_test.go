@@ -2,6 +2,7 @@ package batontest_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"runtime"
@@ -77,6 +78,36 @@ func TestStepIsOneCommandAndWaitIsTwo(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestQuickStepsLeaveTheTimerAlone(t *testing.T) {
+	code := func(_ *workflow, t *server.TaskCtx) error {
+		for i := range 30 {
+			_, err := server.Step(t, fmt.Sprint(i), func(context.Context, string) (int, error) {
+				time.Sleep(100 * time.Millisecond)
+				return i, nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return server.Sleep(t, "gate", day)
+	}
+	runWorkflow(t, code, func(t *testing.T, f *workflow) {
+		f.start()
+		before := len(f.Log().Entries())
+		f.Advance(2950 * time.Millisecond)
+		var writes, renewals int
+		for _, e := range f.Log().Entries()[before:] {
+			for _, cmd := range e.GetCommands() {
+				writes += len(cmd.GetWrite().GetCollections())
+				renewals += len(cmd.GetWrite().GetTimers())
+			}
+		}
+		if writes != 29 || renewals != 2 {
+			t.Errorf("%d steps have renewed the time limit %d times, want 29 steps and a renewal in each second", writes, renewals)
+		}
+	})
 }
 
 func TestWaitingTasksCostNothing(t *testing.T) {
