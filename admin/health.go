@@ -91,7 +91,8 @@ type Fault struct {
 // FaultNoApp is the code of a node that lacks an app: other nodes have that app, or the node has sessions for it.
 const FaultNoApp = "no_app"
 
-// FaultNoHandler is the code of a node at which an alarm or a task waits for a handler that none of the connected apps has.
+// FaultNoHandler is the code of a node at which an alarm, a task or a stream's close hook waits for a handler that the
+// node's build lacks, or that none of the connected apps has.
 const FaultNoHandler = "no_handler"
 
 // FaultOverloaded is the code of a node that has refused calls in the last ten seconds, because they would have waited too

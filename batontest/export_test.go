@@ -1,6 +1,7 @@
 package batontest
 
 import (
+	"context"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
@@ -26,5 +27,29 @@ func (c *Cluster) AdvanceWithPolls(d time.Duration) {
 	for range d / time.Second {
 		c.world.Clock.Hurry(0)
 		c.Advance(time.Second)
+	}
+}
+
+// RestartNodes crashes and starts each node in turn, so that each gets a new Mux.
+func (c *Cluster) RestartNodes() {
+	for i := range nodeCount {
+		c.world.Node(i).Crash()
+		c.world.Director.RequestScan()
+		c.Advance(failoverTime)
+		c.must("restart a node", c.world.StartNode(i))
+		c.Settle()
+	}
+}
+
+// MissingHandlers returns what the owner of a session reports to `baton status`.
+func (c *Cluster) MissingHandlers(session string) []string {
+	return c.world.Node(c.ownerIndex(session)).Worker.MissingHandlers()
+}
+
+// DiscardFailures discards the failures that a session keeps.
+func (c *Cluster) DiscardFailures(session string) {
+	for _, kept := range c.listKept(session) {
+		_, err := c.Backend().caller.DiscardFailure(context.Background(), session, kept)
+		c.must("discard a failure", err)
 	}
 }

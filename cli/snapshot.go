@@ -222,7 +222,7 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		&c.CountTime,
 		"count-time",
 		false,
-		"let the time since the restored moment count for the TTLs of sessions (default: each has the time that it had left)",
+		"let the time since the restored moment count for the TTLs of sessions and the waits of tasks\n(default: each has the time that it had left)",
 	)
 	f.StringSliceVar(
 		&r.join,

@@ -20,7 +20,7 @@ type restoredJSON struct {
 	recovery.Restored
 	Next    []nextStep `json:"next"`
 	Warning string     `json:"warning,omitempty"`
-	// CountsTime is set if the time since the restored moment counts for the TTLs of sessions.
+	// CountsTime is set if the time since the restored moment counts for the TTLs of sessions and the waits of tasks.
 	CountsTime bool `json:"counts_time"`
 }
 
@@ -114,6 +114,20 @@ func (c *snapshotRestore) nextSteps(info recovery.SnapshotInfo, sourceOf func(ce
 	)
 }
 
+// waitingTasksNote tells the operator what the restore means for the tasks that were in a wait.
+func waitingTasksNote(count int, countsTime bool) string {
+	tasks := fmt.Sprintf("%d tasks wait again", count)
+	if count == 1 {
+		tasks = "1 task waits again"
+	}
+	deadline := "Each wait has the time that it had left"
+	if countsTime {
+		deadline = "A wait whose deadline has passed meanwhile times out at once"
+	}
+	return tasks + ". " + deadline + ". The answers since the restored moment are lost: " +
+		"repeat them, or those workflows time out as if nobody had answered"
+}
+
 func printRestored(w io.Writer, r restoredJSON) {
 	printSnapshotText(w, r.SnapshotInfo)
 	if r.ReachedIndex != 0 {
@@ -126,6 +140,9 @@ func printRestored(w io.Writer, r restoredJSON) {
 			w,
 			"\nEach session keeps at least the time that was left of its TTL. To let the time since count, restore with --count-time.",
 		)
+	}
+	if r.WaitingTasks > 0 {
+		fmt.Fprintf(w, "\nWarning: %s.\n", waitingTasksNote(r.WaitingTasks, r.CountsTime))
 	}
 	if r.IsEarlier {
 		fmt.Fprintf(w, "\nNote: %s.\n", earlierMomentNote(r.At))

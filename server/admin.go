@@ -100,6 +100,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l.FailedUpgrades = n.worker.FailedUpgrades()
 	l.Links = n.localLinks()
 	l.Bottlenecks = n.worker.Overloaded()
+	l.MissingInBuild = n.worker.MissingHandlers()
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected
 		l.MissingHandlers = n.apps.MissingHandlers()

@@ -82,6 +82,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Meter:        n.meter,
 		Journal:      n.journal.Stats,
 	}
+	src.MissingHandlers = n.countMissingHandlers
 	src.Database = n.cluster.DatabaseStats
 	src.BrokenLinks = n.links.Broken
 	src.DiskState = n.volume.State
@@ -108,4 +109,13 @@ func notReadyReason(c *cluster.Cluster) string {
 		return e.Message
 	}
 	return why.Error()
+}
+
+// countMissingHandlers implements monitor.Sources.MissingHandlers.
+func (n *Node) countMissingHandlers() int {
+	count := len(n.worker.MissingHandlers())
+	if n.apps != nil {
+		count += len(n.apps.MissingHandlers())
+	}
+	return count
 }

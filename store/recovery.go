@@ -14,6 +14,9 @@ import (
 // slowest possible clock (lease.VoterWait).
 const leaseWaitUS = uint64(6 * time.Second / time.Microsecond)
 
+// recoveredWaitBytesMax is the size of the rewritten timers at which a recovery stores its batch of sessions early.
+const recoveredWaitBytesMax = 16 << 20
+
 // Recovery holds the parameters for creating a new cluster from the state of a cluster
 // that was backed up or has lost its majority (S1).
 type Recovery struct {
@@ -46,7 +49,8 @@ type Recovery struct {
 	// of the cluster. Backups are then paused, because the thief may have set the state's backup policy.
 	PredatesLockOut bool
 	// PausesTTLs is set if the time between the state and the start of the new cluster must not count for the TTLs of
-	// sessions. Below wire.PausedTTLLevel, which has no record for that, each running TTL begins again instead.
+	// sessions, nor for the waits of tasks. Below wire.PausedTTLLevel, which has no record for that, each running TTL
+	// begins again instead.
 	PausesTTLs bool
 }
 
@@ -137,10 +141,16 @@ func endMigrationsAndJobs(tx *state.Tx, why string) {
 func (s *Store) recoverSessions(tx *state.Tx, pausesTTLs bool) {
 	recordsPause := pausesTTLs && tx.FeatureLevel() >= wire.PausedTTLLevel && tx.WallClock() != nil
 	for batch := nextSessions(tx, "", purgeMax); len(batch) > 0; batch = nextSessions(tx, batch[len(batch)-1].ID, purgeMax) {
-		for _, header := range batch {
+		waitBytes := 0
+		for i, header := range batch {
+			if waitBytes >= recoveredWaitBytesMax {
+				batch = batch[:i]
+				break
+			}
 			switch {
 			case recordsPause:
 				tx.PrepareExpiryForRestore(header)
+				waitBytes += tx.PrepareWaitsForRestore(header)
 			case pausesTTLs && tx.ExpiryOf(header) > tx.TimeUS():
 				header.ResetTTL(tx.Cluster().GetAssignAfterUs()) // the next jump restarts a TTL that begins after the state
 			}
@@ -155,6 +165,15 @@ func (s *Store) recoverSessions(tx *state.Tx, pausesTTLs bool) {
 			row.WallClock.RestoredUs = tx.TimeUS()
 		})
 	}
+}
+
+// CountWaits returns the number of tasks that are in a wait or a sleep. It reads all sessions, so it is only for a state
+// on which no node runs.
+func (s *Store) CountWaits() (n int) {
+	for header := range state.Sessions.All(s.Reader) {
+		n += len(s.Waits(header))
+	}
+	return n
 }
 
 // currentRecovery returns the value of Session.Recovery for the sessions that this Raft log opens or recovers. The

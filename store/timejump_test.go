@@ -1,6 +1,8 @@
 package store
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -101,6 +103,45 @@ func TestRestorePausesTTLs(t *testing.T) {
 				}
 				h.tick(ttl / 8)
 			}
+		}
+	}
+}
+
+// TestRestorePausesWaits: the jump after a restore moves the deadlines of waits, and no other timer. The correction is not
+// lost in a second restore.
+func TestRestorePausesWaits(t *testing.T) {
+	const jump = 10 * ttl
+	h := newHarnessAt(t, wire.StepsLevel).attached().synced()
+	due := h.s.TimeUS() + ttl
+	h.ok(with(h.writeCmd("s", "c", 1, 0), func(c *wire.Command) {
+		c.GetWrite().Timers = []*wire.TimerChange{
+			{Id: &wire.TimerID{Name: "retried alarm"}, DueUs: due, State: &wire.TimerState{ScheduledUs: due}},
+			{Id: wire.TaskTimer("waits", ""), DueUs: due, State: &wire.TimerState{Waiting: wire.WaitPrefix + "approval"}},
+			{Id: wire.TaskTimer("woken", ""), DueUs: due, State: &wire.TimerState{ScheduledUs: due}},
+		}
+	}))
+	for _, round := range []struct {
+		pauses bool
+		shift  uint64
+	}{{false, 0}, {true, jump}, {true, 2 * jump}} {
+		restore := recovery(h.s, 0)
+		restore.ClusterID = fmt.Appendf(nil, "cluster-%08d", round.shift/jump)
+		restore.PausesTTLs = round.pauses
+		if err := h.s.RecoverAsNewCluster(restore); err != nil {
+			t.Fatal(err)
+		}
+		h.index = h.s.Index()
+		h.ok(h.syncCmd(jump))
+		var got []uint64
+		for _, timer := range h.row("s").GetTimers() {
+			timer = h.s.CorrectWait(timer)
+			got = append(got, timer.GetDueUs(), timer.GetState().GetScheduledUs())
+		}
+		if want := []uint64{due, due, due + round.shift, 0, due, due + round.shift}; !slices.Equal(got, want) {
+			t.Errorf("after the restore %+v, the times are %v, want %v", round, got, want)
+		}
+		if n := h.s.CountWaits(); n != 2 {
+			t.Errorf("%d tasks wait, want 2", n)
 		}
 	}
 }

@@ -141,6 +141,9 @@ func (o *Operator) loadSessionAnd(
 	var gone wire.Code
 	o.cfg.State.View(func(st *store.Reader) {
 		row = st.Row(id)
+		for i, t := range row.GetTimers() {
+			row.Timers[i] = st.CorrectWait(t)
+		}
 		sum, _ = st.Session(id)
 		now = st.TimeUS()
 		gone = st.Location(id).GetGone()

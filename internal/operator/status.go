@@ -35,6 +35,8 @@ type LocalStatus struct {
 	Bottlenecks []string `json:"bottlenecks,omitempty"`
 	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
 	MissingHandlers []string `json:"missing_handlers,omitempty"`
+	// MissingInBuild describes the handlers for which work waits, and which the node's own build lacks.
+	MissingInBuild []string `json:"missing_in_build,omitempty"`
 	// AwaitedApps has the prefixes of the sessions that wait for the first app of their type.
 	AwaitedApps []string `json:"awaited_apps,omitempty"`
 	// NewerSessions has examples of the sessions whose state version is above that of all connected apps.
@@ -228,6 +230,8 @@ func addCallFaults(st *admin.Status, reports map[string]nodeReport) {
 		r := reports[n.ID]
 		add(admin.FaultNoHandler, r.MissingHandlers,
 			"no connected app has a handler for %s (no_handler): deploy an app that has it, or the work that waits for it fails")
+		add(admin.FaultNoHandler, r.MissingInBuild,
+			"the node's build has no handler for %s (no_handler): deploy a build that has it, or the work that waits for it fails")
 		add(
 			admin.FaultStateTooNew,
 			r.NewerSessions,

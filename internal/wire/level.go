@@ -58,6 +58,7 @@ var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.SetLimits.first_tuning":     TuningLevel,
 	"baton.wire.v1.TimerState.stream":          StreamLevel,
 	"baton.wire.v1.TimerState.waiting":         StepsLevel,
+	"baton.wire.v1.TimerState.spans_restore":   StepsLevel,
 	"baton.wire.v1.ItemChange.shared":          StreamLevel,
 	"baton.wire.v1.Write.shared_values":        StreamLevel,
 	"baton.wire.v1.Write.listing":              ListingLevel,

@@ -5658,8 +5658,11 @@ type TimerState struct {
 	Traceparent       string      `protobuf:"bytes,15,opt,name=traceparent,proto3" json:"traceparent,omitempty"`                                       // the span of the handler that started the task, as in Message
 	Losses            *TaskLosses `protobuf:"bytes,16,opt,name=losses,proto3" json:"losses,omitempty"`
 	Waiting           string      `protobuf:"bytes,17,opt,name=waiting,proto3" json:"waiting,omitempty"` // the key in the journal of the wait that times out when the timer is due
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Set if the task was in its wait when the cluster was restored. The first jump of log time after the restore is still
+	// to be added to the wait's deadline.
+	SpansRestore  bool `protobuf:"varint,18,opt,name=spans_restore,json=spansRestore,proto3" json:"spans_restore,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TimerState) Reset() {
@@ -5783,6 +5786,13 @@ func (x *TimerState) GetWaiting() string {
 		return x.Waiting
 	}
 	return ""
+}
+
+func (x *TimerState) GetSpansRestore() bool {
+	if x != nil {
+		return x.SpansRestore
+	}
+	return false
 }
 
 // StreamRecord is the state of a stream. The messages for its client are in the list StreamList(id).
@@ -18291,7 +18301,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12*\n" +
 	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\x99\x04\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xbe\x04\n" +
 	"\n" +
 	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
@@ -18309,7 +18319,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06result\x18\x0e \x01(\v2\x14.baton.wire.v1.ReplyR\x06result\x12 \n" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
 	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x18\n" +
-	"\awaiting\x18\x11 \x01(\tR\awaiting\"\x82\x03\n" +
+	"\awaiting\x18\x11 \x01(\tR\awaiting\x12#\n" +
+	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\"\x82\x03\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1f\n" +

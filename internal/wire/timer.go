@@ -77,3 +77,17 @@ func (s *TimerState) NextOccurrence(scheduledUS, nowUS uint64) (next *TimerState
 	periods := (nowUS-min(nowUS, scheduledUS))/every + 1
 	return &TimerState{EveryUs: every, Cause: s.GetCause() + periods, Kept: s.GetKept()}, scheduledUS + periods*every
 }
+
+// AwaitsCode reports whether the timer has a task that is held because the node's build lacks the task.
+func (t *Timer) AwaitsCode() bool {
+	return t.IsHeld() && t.GetState().GetKept().GetError().GetCode() == Code_UNKNOWN_METHOD
+}
+
+// IsInWait reports whether the timer has a task with a wait or a sleep that has not ended. The wait's deadline is the
+// timer's due time or, while the task is woken for the value of another wait, TimerState.ScheduledUs.
+func (t *Timer) IsInWait() bool {
+	if t.GetState().GetWaiting() != "" {
+		return !t.IsHeld() // otherwise the timeout has passed, and no code could act on it
+	}
+	return t.GetId().IsTask() && t.GetState().GetResult() == nil && t.GetState().GetScheduledUs() != 0
+}

@@ -75,9 +75,10 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 	at := s.w.cfg.LogTime()
 	for _, t := range s.act.timers {
 		switch in := time.Duration(int64(t.GetDueUs()-at)) * time.Microsecond; {
-		case !hasHandler(t), !s.w.canRunAlarm(t):
+		case !hasHandler(t), !s.w.canRunAlarm(t) && !s.w.lacksHandler(t):
 		case in > 0 && !s.w.hasLostRunner(t):
 			next = min(in, cmp.Or(next, in))
+		case s.awaitsHandler(t):
 		case (due == nil || t.GetDueUs() < due.GetDueUs()) && s.isReady(laneOfTimer(t)):
 			due = t
 		}
@@ -86,7 +87,7 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 }
 
 // canRunAlarm reports whether this node's application has the handler of an alarm or task. Otherwise
-// the alarm waits for a node that has it.
+// the work of an app waits for a node that has apps; for other work, see missing.go.
 func (w *Worker) canRunAlarm(a *wire.Timer) bool {
 	switch id := a.GetId(); {
 	case id.BelongsToApp():

@@ -28,9 +28,17 @@ type alarmRun struct {
 }
 
 func (run *alarmRun) run(b *batch, r *request) (w *wire.Write, err error) {
-	if run.alarm.GetId().IsTask() && run.state.GetResult() == nil {
+	isOpenTask := run.alarm.GetId().IsTask() && run.state.GetResult() == nil
+	switch lacksHandler := b.s.w.lacksHandler(run.alarm); {
+	case spansRestore(run.alarm):
+		w, err = run.correctWait(b.s.w)
+	case lacksHandler && isOpenTask:
+		w = run.holdForCode(b.s)
+	case lacksHandler:
+		w, err = run.keepForCode(b, r)
+	case isOpenTask:
 		w, err = run.advanceTask(b, r.refusal)
-	} else {
+	default:
 		w, err = run.runHandler(b, r)
 	}
 	if err == nil {

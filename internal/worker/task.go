@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"context"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -51,6 +52,10 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	if limits == nil {
 		return nil, errCannotStart
 	}
+	awaitedCode := run.alarm.AwaitsCode()
+	if awaitedCode {
+		state.Kept = nil
+	}
 	next := &wire.TimerChange{Id: run.alarm.GetId(), KeepPayload: true}
 	write := &wire.Write{Timers: []*wire.TimerChange{next}}
 	wait := state.GetWaiting()
@@ -67,8 +72,9 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 			)
 		}
 	}
-	// End the task if it has no attempt left. Its result handler runs next.
-	if lost && state.GetAttempts()-state.GetLosses().GetExcused() >= limits.Attempts {
+	// End the task if it has no attempt left. Its result handler runs next. An attempt may also have been lost before
+	// the task was held for lack of code.
+	if (lost || awaitedCode) && state.GetAttempts()-state.GetLosses().GetExcused() >= limits.Attempts {
 		failure = handler.ErrorReply(
 			wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()),
 		)
@@ -95,7 +101,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 		if write.Collections, err = run.timeOutWait(b); err != nil {
 			return nil, err
 		}
-	case state.GetAttempts() > 1 && !run.alarm.IsHeld(): // a held task has emitted nothing since the last discard
+	case state.GetAttempts() > 1 && state.GetKept() == nil: // a held task has emitted nothing since the last discard
 		write.Pushes = [][]byte{
 			topic.EncodeOutput(
 				name,
@@ -134,6 +140,27 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 		})
 	}
 	return write, nil
+}
+
+// spansRestore reports whether a timer is due for the timeout of a wait that began before the cluster was restored.
+func spansRestore(t *wire.Timer) bool {
+	return t.GetState().GetSpansRestore() && t.GetState().GetWaiting() != ""
+}
+
+// correctWait returns the Write that gives a wait the time back that the jump after a restore has taken from it; see
+// state.Reader.CorrectWait. If log time has not jumped, the wait stays due. It fails with a handler.NotRunError.
+func (run *alarmRun) correctWait(w *Worker) (*wire.Write, error) {
+	if w.cfg.CatchUp != nil { // the estimate of log time may include a jump that the replica lacks
+		ctx, cancel := context.WithTimeout(w.ctx, w.cfg.StallAfter)
+		defer cancel()
+		if err := w.cfg.CatchUp(ctx); err != nil {
+			return nil, handler.NotRunError{Err: err}
+		}
+	}
+	next := setAlarmAgain(run.alarm.GetId(), run.state, 0)
+	w.cfg.View(func(st *store.Reader) { next.DueUs = st.CorrectWait(run.alarm).GetDueUs() })
+	next.State.SpansRestore = false
+	return &wire.Write{Timers: []*wire.TimerChange{next}}, nil
 }
 
 // timeOutWait returns the change of the journal of a task whose wait has timed out. It fails with a handler.NotRunError.

@@ -219,7 +219,8 @@ type Worker struct {
 	absentees  absentees
 	departures departures
 	access     access
-	unupgraded recent.Sessions // recent sessions whose state upgrade has failed
+	unupgraded recent.Sessions  // recent sessions whose state upgrade has failed
+	absences   handler.Absences // the work whose handlers this build lacks
 
 	lastResults lastResults
 	markers     markers

@@ -242,6 +242,7 @@ func (r *Reader) headerToExport(s *Session) Session {
 // of exported sessions. p is the result of NewParcel for the session. The caller must then remove the session's
 // messages, of which p has copies.
 func (tx *Tx) Export(s *Session, p *wire.Parcel) {
+	tx.correctWaits(s) // the other cell does not know this cell's jumps
 	header := tx.headerToExport(s)
 	for _, row := range tx.exportedTagsOf(s) {
 		exportedTags.Put(tx, row)

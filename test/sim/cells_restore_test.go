@@ -64,7 +64,7 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 		backup.ReadArchive(bytes.NewReader(saved), func(_ backup.Info, r io.Reader) error { return fsm.ReadSnapshot(r, draft.Store()) }),
 	)
 	now := first.clock.Wall().UnixMicro()
-	recovery := store.Recovery{Floor: uint64(now), WallUS: now}
+	recovery := store.Recovery{Floor: uint64(now), WallUS: now, PausesTTLs: true}
 	if draft.Store().Cells().Enabled() {
 		recovery.ClusterID = draft.Store().Cluster().GetClusterId()
 	}

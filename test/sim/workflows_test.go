@@ -131,6 +131,28 @@ func TestWorkflowsSurviveRestoreOfCluster(t *testing.T) {
 	})
 }
 
+// TestWaitsKeepTheirTimeAfterRestoreOfCluster: the hour between the backup and the restore does not count for a wait.
+func TestWaitsKeepTheirTimeAfterRestoreOfCluster(t *testing.T) {
+	const timeout, outage, inaccuracy = time.Minute, time.Hour, 10 * time.Second
+	workflowScene(t, func(s *stage) {
+		time.Sleep(10 * time.Second) // the leader records the wall clocks
+		l := s.openWorkflows(4)
+		runs := l.startEach(func() [][]*op { return [][]*op{{{kind: opWait, duration: timeout}}} })
+		time.Sleep(timeout / 4)
+		added := s.restoreCell("", s.saveCell(""))
+		time.Sleep(outage)
+		s.startAll(added)
+		rig.Must(t, s.admin.Close())
+		s.admin = s.adminOf(added...)
+		for _, r := range runs {
+			if lasted := s.awaitEnd(r.ops()[0]); (lasted - outage - timeout).Abs() > inaccuracy {
+				t.Errorf("%v has timed out after %v instead of %v", r.ops()[0], lasted, outage+timeout)
+			}
+		}
+		s.expectCounts(l.finishEach(runs, s.admin), "completed")
+	})
+}
+
 // TestWorkflowsSurviveRestoreOfSessions: sessions are closed, and restored with their tasks.
 func TestWorkflowsSurviveRestoreOfSessions(t *testing.T) {
 	workflowScene(t, func(s *stage) {

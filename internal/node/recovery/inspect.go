@@ -29,6 +29,8 @@ type SnapshotInfo struct {
 	ByteBudget   admin.ByteBudget `json:"byte_budget"`
 	DiskBudget   admin.ByteBudget `json:"disk_budget"`
 	Bytes        int64            `json:"bytes,omitempty"` // the size of the backup file
+	// WaitingTasks is the number of tasks that are in a wait or a sleep. Only a restore counts them.
+	WaitingTasks int `json:"waiting_tasks,omitempty"`
 	// BackupTarget is the target of the backup policy, if there is one.
 	BackupTarget string `json:"backup_target,omitempty"`
 	// Cell is the name of the cell whose state this is, and Slots its slots, as ranges such as "0-2047". Both are

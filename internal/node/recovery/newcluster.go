@@ -51,8 +51,8 @@ type NewCluster struct {
 	// NoBackups removes the target from the new cluster's backup policy. Set it for a copy, which would otherwise write
 	// its backups beside those of its original.
 	NoBackups bool
-	// CountTime makes the time since the restored moment count for the TTLs of sessions. Otherwise Restore gives each
-	// session the time that it had left at that moment. Recover ignores it, and always counts the time.
+	// CountTime makes the time since the restored moment count for the TTLs of sessions and the waits of tasks.
+	// Otherwise Restore gives each the time that it had left at that moment. Recover ignores it, and always counts the time.
 	CountTime bool
 
 	// The remaining fields are for Restore in a cluster of several cells.

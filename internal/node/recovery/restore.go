@@ -34,6 +34,7 @@ func lastStepOfRestore(info *SnapshotInfo) lastStep {
 		Files: []string{LimitsFile},
 		Run: func(lock *datadir.DirLock, st *store.Store) error {
 			*info = snapshotInfo(st)
+			info.WaitingTasks = st.CountWaits()
 			return lock.WriteFile(LimitsFile, LimitsInForce(st.Reader))
 		},
 	}

@@ -34,6 +34,10 @@ var (
 		"tasks_postponed_total",
 		"Starts of attempts that had to wait, because this node ran as many as it may.",
 	)
+	metricMissingHandlers = newMetricDesc(
+		"handlers_missing",
+		"Handlers for which due work waits on this node, because neither its build nor a connected app has them.",
+	)
 	metricHookFailures = newMetricDesc(
 		"hook_failures_total",
 		"Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.",
@@ -98,6 +102,9 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricAttempts, count(worker.TaskLost), "lost")
 	to.gauge(metricTasks, float64(tasks.Running))
 	to.counter(metricTasksPostponed, tasks.Postponed)
+	if src.MissingHandlers != nil {
+		to.gauge(metricMissingHandlers, float64(src.MissingHandlers()))
+	}
 	to.counter(metricHookFailures, count(worker.HookFailed))
 	to.counter(metricTimeouts, count(worker.HandlerTimedOut))
 	to.counter(metricStreamsClosed, count(worker.StreamDone), "done")

@@ -222,6 +222,7 @@ func convertTimer(t *wire.TimerChange, saved *savedTime, now time.Time) {
 	t.DueUs = 0
 	if t.State != nil {
 		t.State.ScheduledUs = 0
+		t.State.SpansRestore = false
 	}
 }
 

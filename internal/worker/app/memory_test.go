@@ -146,7 +146,7 @@ func TestLossesOfMemoryAreCounted(t *testing.T) {
 
 func TestWorkWithoutHandlerIsReportedAndThenFails(t *testing.T) {
 	runGame(t, func(g *game, _ *scriptedApp) {
-		for range missingHandlerWait / time.Second {
+		for range handler.MissingHandlerWait / time.Second {
 			g.wantPostponed(kindAlarm, "remind")
 			if g.TaskPolicy("game:1", "game:pay") != nil {
 				t.Fatal("the task does not wait")

@@ -25,6 +25,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/overload"
 	"github.com/baton-cluster/baton/internal/worker/recent"
 	"github.com/baton-cluster/baton/internal/worker/room"
@@ -101,7 +102,7 @@ type Pool struct {
 	hosted                                                atomic.Int64
 	hostings                                              hostings
 	memoryLosses                                          memoryLosses
-	absences                                              absences
+	absences                                              handler.Absences
 	// tooNew has recent sessions whose requests failed because all connected apps have a lower state version than the
 	// session.
 	tooNew recent.Sessions

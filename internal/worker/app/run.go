@@ -107,7 +107,7 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, handler.ErrNoAuthorizer
 	case err == errNoHandler && req.Kind == kindFailure:
 		return app, handler.ErrNoFailureHook
-	case err == errNoHandler && r.pool.absences.noteWait(req.Session, req.Kind, req.Name):
+	case err == errNoHandler && r.pool.noteAbsence(req.Session, req.Kind, req.Name):
 		return app, errMissingHandler(req.Name)
 	case err != nil && r.tx != nil:
 		r.pool.recordPostponed(req.Session, req.Name, err)

@@ -18,7 +18,7 @@ import (
 func (p *Pool) TaskPolicy(session, task string) *handler.TaskPolicy {
 	_, name, _ := strings.Cut(task, ":")
 	app, err := p.choose(session, kindTask, name)
-	if err != nil && !(err == errNoHandler && p.absences.noteWait(session, kindTask, name)) { // else RunTask fails the attempt
+	if err != nil && !(err == errNoHandler && p.noteAbsence(session, kindTask, name)) { // else RunTask fails the attempt
 		p.recordPostponed(session, name, err)
 		return nil
 	}

@@ -149,6 +149,7 @@ func (j journal) beginWait(key string, t *wire.Timer, next *wire.TimerChange) er
 	if continues {
 		next.DueUs = t.GetState().GetScheduledUs()
 	}
+	next.State.SpansRestore = continues && t.GetState().GetSpansRestore()
 	next.State.Waiting = key
 	return err
 }
@@ -286,6 +287,7 @@ func (tx *Tx) EndHeldTask(t *wire.Timer) error {
 	state := CloneState(t)
 	state.Result = state.Kept.GetError()
 	state.Kept = nil
+	state.Waiting = ""
 	state.Checkpoint = nil
 	return tx.ChangeTimer(&wire.TimerChange{Id: t.GetId(), KeepPayload: true, State: state})
 }

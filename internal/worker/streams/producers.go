@@ -24,8 +24,14 @@ var endTaskFailed = &wire.StreamEnd{
 	Message: "the result handler of the stream's task has failed",
 }
 
+var endTaskMissing = &wire.StreamEnd{
+	Reason:  wire.StreamEnd_REASON_FAILED,
+	Code:    wire.Code_UNKNOWN_METHOD,
+	Message: "the server no longer has the stream's task",
+}
+
 // checkTasks marks each open stream as failed if the session keeps the failed result handler of one of its tasks, because
-// that handler would have closed it.
+// that handler would have closed it. It does the same if one of its tasks is held because the build lacks that task.
 func (t *Table) checkTasks(timers []*wire.Timer) {
 	if t.IsEmpty() {
 		return
@@ -34,12 +40,15 @@ func (t *Table) checkTasks(timers []*wire.Timer) {
 		s.close = nil
 	}
 	for _, task := range timers {
-		if !task.KeepsResult() {
+		end := endTaskFailed
+		if task.AwaitsCode() {
+			end = endTaskMissing
+		} else if !task.KeepsResult() {
 			continue
 		}
 		for _, s := range t.streams {
 			if s.record.GetEnd() == nil && s.isFedBy(task) {
-				s.close = endTaskFailed
+				s.close = end
 			}
 		}
 	}
