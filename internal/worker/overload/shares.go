@@ -45,9 +45,10 @@ func (s *shares) ask(caller wire.CallerKey, now time.Duration) (isWithinShare, i
 	return s.asked[caller] <= s.served/float64(len(s.asked)+1), isRare
 }
 
-// takeReserve reports whether the reserve admits another rare call, and counts it if so.
+// takeReserve reports whether the reserve admits another rare call, and counts it if so. A bottleneck that has served
+// nothing has no reserve.
 func (s *shares) takeReserve() bool {
-	if s.reserved > s.served*reservePart {
+	if s.reserved >= s.served*reservePart {
 		return false
 	}
 	s.reserved++
