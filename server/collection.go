@@ -139,7 +139,8 @@ func (m TypedMap[T]) Get(from Source, key string) (v T, ok bool, err error) {
 	return m.c.get(from, key)
 }
 
-// Set adds or replaces the item with a key. It keeps unknown fields like [TypedKey.Set].
+// Set adds or replaces the item with a key. It keeps unknown fields like [TypedKey.Set]. The former item counts towards
+// what the handler may read.
 func (m TypedMap[T]) Set(tx *Tx, key string, v T) error { return m.c.set(tx, key, v) }
 
 // Delete removes the item with a key, and reports whether the map had it.

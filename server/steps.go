@@ -21,7 +21,8 @@ import (
 // wait, a crash or a deploy, Step returns the same result without calling run.
 //
 // name has 1 to 256 bytes, and differs from the names of the task's other steps and waits. The result is stored as JSON
-// of up to 1008 KiB, and the task gets what that JSON decodes to.
+// of up to 1008 KiB, and the task gets what that JSON decodes to. If the recorded result does not decode to a T, or has
+// a field that is not empty and that T does not declare, the task is held.
 //
 // run is called at least once. Pass the idempotency key, which is the same in all attempts of the step, to other
 // systems. The task's attempts, backoff and timeout apply to each step. If the last attempt fails, Step returns an error
@@ -58,7 +59,7 @@ func GroupStep[T any](name string, run func(ctx context.Context, idempotencyKey 
 	}
 	step.decode = func(data []byte) (err error) {
 		if result != nil {
-			*result, err = codec.Decode[T](baton.JSON, data, "result", name)
+			*result, err = codec.DecodeAll[T](baton.JSON, data, "result", name)
 		}
 		return err
 	}
@@ -138,7 +139,7 @@ func Commit[Req, Res any](t *TaskCtx, name string, m baton.TypedMethod[Req, Res]
 		return res, err
 	}
 	_, err = t.readOutcome(key, outcome, func(reply []byte) (err error) {
-		res, err = codec.Decode[Res](m.Codec(), reply, "response", m.Name())
+		res, err = codec.DecodeAll[Res](m.Codec(), reply, "response", m.Name())
 		return err
 	})
 	return res, err
@@ -148,8 +149,8 @@ func Commit[Req, Res any](t *TaskCtx, name string, m baton.TypedMethod[Req, Res]
 // false if the timeout, of up to ten years, has passed first.
 //
 // A waiting task uses no goroutine and no memory. So the first time, WaitFor ends the attempt and returns an error,
-// which the task must return at once. When the wait has ended, the task runs again from its start. If the value does
-// not decode to a T, the task is held.
+// which the task must return at once. When the wait has ended, the task runs again from its start. A value that T
+// cannot hold is treated as in [Step]: the task is held.
 func WaitFor[T any](t *TaskCtx, name string, timeout time.Duration) (value T, ok bool, _ error) {
 	key := wire.WaitPrefix + name
 	outcome, err := t.attempt.Steps.Wait(key, timeout)
@@ -157,7 +158,7 @@ func WaitFor[T any](t *TaskCtx, name string, timeout time.Duration) (value T, ok
 		return value, false, err
 	}
 	ok, err = t.readOutcome(key, outcome, func(data []byte) (err error) {
-		value, err = codec.Decode[T](baton.JSON, data, "value", name)
+		value, err = codec.DecodeAll[T](baton.JSON, data, "value", name)
 		return err
 	})
 	return value, ok, err

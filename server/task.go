@@ -37,7 +37,8 @@ type TypedTask[In any] struct {
 //
 // done is a handler that gets run's result, or the last attempt's error, with the code and text but
 // not the type. It takes effect exactly once, unless the task is cancelled. If done fails, it is
-// retried and then reported like an alarm; see [Mux.OnAlarm].
+// retried and then reported like an alarm; see [Mux.OnAlarm]. The same happens, without a call of done, if the result does
+// not decode to an Out.
 //
 // name has 1 to 64 letters, digits, and any of "_.-". Task panics if the name or an option is invalid.
 func Task[In, Out any](
@@ -66,11 +67,14 @@ func Task[In, Out any](
 		return result, Permanent(err)
 	}
 	def.done = func(tx *Tx, result []byte, err error) error {
-		var out Out
-		if err == nil {
-			out, err = codec.Decode[Out](def.codec, result, "result", name)
+		if err != nil {
+			return done(tx, *new(Out), err)
 		}
-		return done(tx, out, err)
+		out, err := codec.Decode[Out](def.codec, result, "result", name)
+		if err != nil {
+			return err // the task has succeeded, and another build can read its result
+		}
+		return done(tx, out, nil)
 	}
 	mux.tasks[name] = def
 	return TypedTask[In]{name: name, codec: def.codec}

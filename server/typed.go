@@ -83,9 +83,9 @@ func (k TypedKey[T]) Lookup(r Source) (v T, ok bool, err error) {
 // Set sets the key's value; see [Tx.Put]. It fails with [baton.CodeBadPayload] if v would come back changed; see [baton.JSON].
 //
 // With JSON, Set keeps the stored fields that T does not declare, at any depth, so that an older build does not erase the
-// fields of a newer one. Such a field stays under the same field names and map keys. Set fails with CodeBadPayload if v
-// lacks the field's object, or if that is in an element of a slice that has changed. To drop unknown fields, call Delete
-// before Set, or call Set in the hook of [Mux.SetStateVersion].
+// fields of a newer one. Such a field stays under the same field names and map keys, and is removed with its object. Set
+// fails with CodeBadPayload if the field is not empty, and is in an element of a slice that may have been changed. To drop
+// unknown fields, first Set nil through a key of the type any, or call Set in the hook of [Mux.SetStateVersion].
 func (k TypedKey[T]) Set(tx *Tx, v T) error {
 	readStored := func() (stored []byte, _ error) {
 		if !tx.isUpgrade {

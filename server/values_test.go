@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
@@ -82,6 +83,9 @@ func TestOlderTypeKeepsFieldsOfNewerType(t *testing.T) {
 			_, err := items.Delete(tx, "a")
 			return nil, errors.Join(err, key.Set(tx, older{"c"}), items.Set(tx, "a", older{"c"}))
 		})
+		mux.Handle("drop", func(tx *server.Tx, _ []byte) ([]byte, error) {
+			return nil, errors.Join(server.List[any]("list").Set(tx, 1, nil), server.List[older]("list").Set(tx, 1, older{"c"}))
+		})
 		mux.Handle("read", func(tx *server.Tx, _ []byte) ([]byte, error) {
 			a, keyErr := server.Key[newer]("key").Get(tx)
 			b, _, mapErr := server.Map[newer]("map").Get(tx, "a")
@@ -92,7 +96,7 @@ func TestOlderTypeKeepsFieldsOfNewerType(t *testing.T) {
 	}
 	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
 		s := c.Open("ada", baton.OpenOptions{ID: "s"})
-		for _, step := range [][2]string{{"newer", "a555a555a555"}, {"older", "b555b555b555"}, {"delete", "ccb555"}} {
+		for _, step := range [][2]string{{"newer", "a555a555a555"}, {"older", "b555b555b555"}, {"delete", "ccb555"}, {"drop", "ccc"}} {
 			if _, err := s.Call(t.Context(), step[0], nil); err != nil {
 				t.Fatal(err)
 			}
@@ -110,6 +114,111 @@ func TestOlderTypeKeepsFieldsOfNewerType(t *testing.T) {
 		}
 		if reply, err := s.Call(t.Context(), "read", nil); string(reply.Payload) != "da555d" {
 			t.Errorf("after the upgrade: %s, %v", reply.Payload, err)
+		}
+	})
+}
+
+// addPayment adds a workflow that gets a receipt from the given source, waits, and returns the receipt.
+func addPayment[Receipt any](mux *server.Mux, source string, paid Receipt, done func(Receipt, error)) {
+	charge := baton.Method[struct{}, Receipt]("charge")
+	server.HandleInternal(mux, charge, func(*server.Tx, struct{}) (Receipt, error) { return paid, nil })
+	task := server.Task(mux, "pay", func(t *server.TaskCtx, _ int) (r Receipt, err error) {
+		switch source {
+		case "step":
+			r, err = server.Step(t, "charge", func(context.Context, string) (Receipt, error) { return paid, nil })
+		case "commit":
+			r, err = server.Commit(t, "charge", charge, struct{}{})
+		case "wait":
+			r, _, err = server.WaitFor[Receipt](t, "charge", time.Hour)
+		}
+		if err != nil {
+			return r, err
+		}
+		return r, server.Sleep(t, "pause", time.Hour)
+	}, func(_ *server.Tx, r Receipt, err error) error {
+		done(r, err)
+		return nil
+	})
+	mux.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		return nil, errors.Join(task.Start(tx, 0), task.Resolve(tx, "charge", paid))
+	})
+}
+
+func TestRenamedFieldHoldsWorkflow(t *testing.T) {
+	type older struct{ ID string }
+	type newer struct{ Ref string }
+	for _, source := range []string{"step", "commit", "wait"} {
+		t.Run(source, func(t *testing.T) {
+			var isRenamed, hasEnded atomic.Bool
+			newMux := func() *server.Mux {
+				mux := server.NewMux()
+				if isRenamed.Load() {
+					addPayment(mux, source, newer{"r"}, func(r newer, err error) { t.Errorf("the task has ended with %v, %v", r, err) })
+				} else {
+					addPayment(mux, source, older{"r"}, func(r older, _ error) { hasEnded.Store(r.ID == "r") })
+				}
+				return mux
+			}
+			batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+				if _, err := c.Open("ada", baton.OpenOptions{ID: "s"}).Call(t.Context(), "start", nil); err != nil {
+					t.Fatal(err)
+				}
+				c.AwaitTasks("s")
+				for _, renamed := range []bool{true, false} {
+					isRenamed.Store(renamed)
+					for range 3 {
+						c.CrashOwner("s")
+					}
+					c.Advance(time.Hour)
+					if hasEnded.Load() == renamed {
+						t.Errorf("the field is renamed: %v; the task has ended: %v", renamed, hasEnded.Load())
+					}
+				}
+			})
+		})
+	}
+}
+
+// failingCodec is JSON, except that it decodes no string while isBroken is set.
+type failingCodec struct {
+	baton.Codec
+	isBroken *atomic.Bool
+}
+
+func (c failingCodec) Unmarshal(data []byte, v any) error {
+	if _, isString := v.(*string); isString && c.isBroken.Load() {
+		return errors.New("not a string")
+	}
+	return c.Codec.Unmarshal(data, v)
+}
+
+func TestResultThatDoesNotDecodeIsKept(t *testing.T) {
+	var isBroken, hasEnded atomic.Bool
+	isBroken.Store(true)
+	newMux := func() *server.Mux {
+		mux := server.NewMux()
+		run := func(*server.TaskCtx, int) (string, error) { return "r", nil }
+		task := server.Task(mux, "pay", run, func(_ *server.Tx, out string, err error) error {
+			if out != "r" || err != nil {
+				t.Errorf("the result is %q, %v", out, err)
+			}
+			hasEnded.Store(true)
+			return nil
+		}, server.TaskCodec(failingCodec{baton.JSON, &isBroken}))
+		mux.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, 0) })
+		return mux
+	}
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		if _, err := c.Open("ada", baton.OpenOptions{ID: "s"}).Call(t.Context(), "start", nil); err != nil {
+			t.Fatal(err)
+		}
+		c.Advance(time.Hour)
+		if n := c.KeptFailures("s"); n != 1 {
+			t.Fatalf("%d failures are kept", n)
+		}
+		isBroken.Store(false)
+		if err := c.RetryFailures("s"); err != nil || !hasEnded.Load() {
+			t.Errorf("the retry has not ended the task: %v", err)
 		}
 	})
 }

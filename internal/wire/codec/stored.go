@@ -87,7 +87,8 @@ const (
 func (c comparison) decodeAndCompare(original reflect.Value, data []byte) *problem {
 	back := reflect.New(original.Type())
 	if err := json.Unmarshal(data, back.Interface()); err != nil {
-		return &problem{text: fmt.Sprintf("could not be read again (%v): use a concrete type that JSON can decode", err)}
+		const advice = "use a concrete type that JSON can decode, and a pointer where MarshalJSON needs one, as in *big.Int"
+		return &problem{text: fmt.Sprintf("could not be read again (%v): %s", err, advice)}
 	}
 	return c.compare(original, back.Elem())
 }
@@ -102,8 +103,9 @@ func (c comparison) compare(original, back reflect.Value) *problem {
 			c.visited = map[any]bool{}
 		}
 		p := c.compareByKind(original, back) // the encoding may differ from call to call
-		if p != nil && p.path == "" && p.text != notUTF8 {
-			p.text = fmt.Sprintf("would come back changed: let %v decode what it encodes, and keep large numbers out of interfaces", t)
+		if p != nil && (p.text == different || p.path == "" && p.text != notUTF8) {
+			const advice = "use no omitempty on a field with a default, and keep large numbers out of interfaces"
+			p.text = fmt.Sprintf("would come back changed: let %v decode what it encodes, %s", t, advice)
 		}
 		return p
 	}

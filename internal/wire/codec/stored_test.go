@@ -52,6 +52,16 @@ type ring struct {
 
 func (r ring) MarshalJSON() ([]byte, error) { return json.Marshal(map[string]int{"number": r.N}) }
 
+type defaulted struct {
+	N int `json:",omitempty"`
+}
+
+func (d *defaulted) UnmarshalJSON(data []byte) error {
+	type plain defaulted
+	d.N = 3
+	return json.Unmarshal(data, (*plain)(d))
+}
+
 const large = int64(1234567890123456789)
 
 func TestValuesThatWouldChangeAreRefused(t *testing.T) {
@@ -88,7 +98,8 @@ func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 		{store(&hidden{1}), "no exported fields"},
 		{store(map[string]any{"err": errors.New("x")}), "no exported fields"},
 		{store(struct{ Err error }{errors.New("x")}), "could not be read again"},
-		{store(struct{ N big.Int }{*big.NewInt(5)}), "could not be read again"},
+		{store(struct{ N big.Int }{*big.NewInt(5)}), "as in *big.Int"},
+		{store(defaulted{}), "no omitempty on a field with a default"},
 		{store(deep), "could not be read again"},
 		{store(cycle), "N would come back changed"},
 		{store(writeOnly(1)), "could not be read again"},

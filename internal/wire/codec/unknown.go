@@ -2,20 +2,25 @@ package codec
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // EncodeOver is EncodeStored for a value that replaces a stored one. With the codec JSON, the result keeps the stored
 // fields that T does not know, because another build of the application may have written them:
 //
-//   - An unknown field stays in the object with the same path of field names and map keys.
+//   - An unknown field stays in the object with the same path of field names and map keys, and is removed with it.
 //   - An element of a slice has no name, so it keeps its unknown fields if it is unchanged, at whatever index.
-//   - If that leaves an unknown field without a place, EncodeOver fails with BAD_PAYLOAD.
+//   - EncodeOver fails with BAD_PAYLOAD if it cannot tell what has become of an element, unless the element's unknown
+//     fields are empty.
 //
 // readStored returns the stored value, or nil if there is none. It is called only if T can have unknown fields.
 func EncodeOver[T any](c Codec, v T, readStored func() ([]byte, error), role, name string) ([]byte, error) {
@@ -28,19 +33,54 @@ func EncodeOver[T any](c Codec, v T, readStored func() ([]byte, error), role, na
 	if err != nil {
 		return nil, err
 	}
-	if describeType(t).shape.knowsAll(stored) {
-		return data, nil
+	u, p := findUnknownTo(t, stored)
+	if u != nil {
+		data, p = u.addTo(data)
+		if p == nil && checkDecoding(data, v, t) != nil {
+			p = &problem{text: "would come back changed, because an UnmarshalJSON reads a stored field that is never written"}
+		}
 	}
-	data, p := keepUnknown(stored, data, v, t)
 	if p != nil {
-		p.text += ". Declare the stored fields in the type, or drop them: delete the value before you set it, or set it in an upgrade hook"
+		p.text += ". Declare the stored fields in the type, or drop them: first set the key or the item to nil, with the type any"
 		return nil, p.refuse(role, name)
 	}
 	return data, nil
 }
 
-// keepUnknown returns data, which is the encoding of v, with the fields of stored that the type t does not know.
-func keepUnknown(stored, data []byte, v any, t reflect.Type) ([]byte, *problem) {
+// DecodeAll is Decode for a reader that must not overlook a part of the value, as it would after a field was renamed.
+// With the codec JSON, it also fails if data has a field that T does not know, unless that field is empty.
+func DecodeAll[T any](c Codec, data []byte, role, name string) (T, error) {
+	v, err := Decode[T](c, data, role, name)
+	if err != nil || c != (JSON{}) {
+		return v, err
+	}
+	t := reflect.TypeFor[T]()
+	if u, _ := findUnknownTo(t, data); u != nil && u.example != "" {
+		return *new(T), wire.Errorf(wire.Code_BAD_PAYLOAD,
+			"cannot decode the %s of %q: it has the field %s, which %v does not declare", role, name, u.example, t)
+	}
+	return v, nil
+}
+
+// unknown holds the unknown fields in a stored object or array.
+type unknown struct {
+	stored json.RawMessage
+	known  json.RawMessage // stored, after the type has decoded and encoded it
+	// example is the quoted name of one unknown field that is not empty, at any depth. It is "" if all are empty.
+	example string
+
+	fields  map[string]json.RawMessage // of an object: its own unknown fields
+	members map[string]*unknown        // of an object: the known members that contain unknown fields
+	// elements has all elements of an array, also those without unknown fields.
+	elements []*unknown
+}
+
+// findUnknownTo returns the fields of stored that the type t does not know, or nil if there are none.
+func findUnknownTo(t reflect.Type, stored []byte) (*unknown, *problem) {
+	s := describeType(t).shape
+	if s.knowsAll(stored) {
+		return nil, nil
+	}
 	former := reflect.New(t)
 	if err := json.Unmarshal(stored, former.Interface()); err != nil {
 		return nil, &problem{text: fmt.Sprintf("would replace a value that its type cannot read (%v)", err)}
@@ -49,27 +89,7 @@ func keepUnknown(stored, data []byte, v any, t reflect.Type) ([]byte, *problem) 
 	if err != nil {
 		return nil, &problem{text: fmt.Sprintf("would replace a value that its type cannot write (%v)", err)}
 	}
-	u := findUnknown(stored, known, describeType(t).shape)
-	if u == nil {
-		return data, nil
-	}
-	data, p := u.addTo(data)
-	if p == nil && checkDecoding(data, v, t) != nil { // an UnmarshalJSON may read a field that is never written
-		p = &problem{text: fmt.Sprintf("would come back changed beside the stored field %q", u.example)}
-	}
-	return data, p
-}
-
-// unknown holds the unknown fields in a stored object or array.
-type unknown struct {
-	stored  json.RawMessage
-	known   json.RawMessage // stored, after the type has decoded and encoded it
-	example string          // the name of one unknown field, at any depth
-
-	fields  map[string]json.RawMessage // of an object: its own unknown fields
-	members map[string]*unknown        // of an object: the known members that contain unknown fields
-	// elements has all elements of an array, also those without unknown fields.
-	elements []*unknown
+	return findUnknown(stored, known, s), nil
 }
 
 // findUnknown returns what stored has and known lacks, or nil if there is nothing.
@@ -109,12 +129,21 @@ func (u *unknown) findInObject(stored map[string]json.RawMessage, s *shape) {
 		member := s.member([]byte(name))
 		if known[name] == nil && member == nil {
 			u.fields[name] = stored[name]
-			u.example = name
+			if !isEmpty(stored[name]) {
+				u.example = strconv.Quote(name)
+			}
 		} else if inner := findUnknown(stored[storedName], known[name], orZero(member)); inner != nil {
 			u.members[name] = inner
-			u.example = inner.example
+			u.example = cmp.Or(u.example, inner.example)
 		}
 	}
+}
+
+// isEmpty reports whether a JSON text is null, false, 0, "", [] or {}.
+func isEmpty(text json.RawMessage) bool {
+	var compact bytes.Buffer
+	_ = json.Compact(&compact, text)
+	return slices.Contains([]string{`null`, `false`, `0`, `""`, `[]`, `{}`}, compact.String())
 }
 
 func (u *unknown) findInArray(stored []json.RawMessage, elem *shape) {
@@ -125,7 +154,7 @@ func (u *unknown) findInArray(stored []json.RawMessage, elem *shape) {
 		if inner == nil {
 			inner = &unknown{stored: known[i], known: known[i]}
 		} else {
-			u.example = inner.example
+			u.example = cmp.Or(u.example, inner.example)
 		}
 		elements = append(elements, inner)
 	}
@@ -142,12 +171,12 @@ func (u *unknown) addTo(value json.RawMessage) (json.RawMessage, *problem) {
 	if bytes.Equal(value, u.known) {
 		return u.stored, nil
 	}
-	if u.elements != nil {
-		return u.addToArray(split[[]json.RawMessage](value))
+	if array := split[[]json.RawMessage](value); u.elements != nil && array != nil {
+		return u.addToArray(array)
 	}
 	object := split[map[string]json.RawMessage](value)
 	if object == nil {
-		return nil, &problem{text: fmt.Sprintf("would be removed with the unknown field %q", u.example)}
+		return value, nil
 	}
 	for name, field := range u.fields {
 		if object[name] == nil {
@@ -159,31 +188,40 @@ func (u *unknown) addTo(value json.RawMessage) (json.RawMessage, *problem) {
 		if p != nil {
 			return nil, p.under(".%s", name)
 		}
-		object[name] = member
+		if member != nil {
+			object[name] = member
+		}
 	}
 	return marshal(reflect.ValueOf(object)), nil
 }
 
-// addToArray finds the former elements by their known fields. Equal elements keep their order.
+// addToArray finds the former elements by their known fields. Equal elements keep their order. A missing element was
+// removed for certain only if the array has no new one, which it could have become.
 func (u *unknown) addToArray(array []json.RawMessage) (json.RawMessage, *problem) {
-	indexes := map[string][]int{}
-	for i, element := range array {
-		indexes[string(element)] = append(indexes[string(element)], i)
-	}
-	needed := map[string]int{}
+	missing := map[string][]*unknown{}
+	differ := map[string]bool{} // the elements with these known fields differ in their unknown ones
 	for _, e := range u.elements {
-		needed[string(e.known)]++
+		key := string(e.known)
+		missing[key] = append(missing[key], e)
+		differ[key] = differ[key] || !bytes.Equal(e.stored, missing[key][0].stored)
+	}
+	found := map[string]bool{}
+	hasNew := false
+	for i, element := range array {
+		key := string(element)
+		if len(missing[key]) == 0 {
+			hasNew = true
+			continue
+		}
+		array[i] = missing[key][0].stored
+		missing[key] = missing[key][1:]
+		found[key] = true
 	}
 	for i, e := range u.elements {
-		if e.hasFields() && len(indexes[string(e.known)]) < needed[string(e.known)] {
-			p := &problem{text: fmt.Sprintf("was changed or removed, and would lose the unknown field %q", e.example)}
+		key := string(e.known)
+		if e.example != "" && len(missing[key]) > 0 && (hasNew || found[key] && differ[key]) {
+			p := &problem{text: "may have been changed or confused with an equal element, and would lose the unknown field " + e.example}
 			return nil, p.under("[%d]", i)
-		}
-	}
-	for _, e := range u.elements {
-		if free := indexes[string(e.known)]; len(free) > 0 {
-			array[free[0]] = e.stored
-			indexes[string(e.known)] = free[1:]
 		}
 	}
 	return marshal(reflect.ValueOf(array)), nil

@@ -36,8 +36,8 @@ type order[P any] struct {
 	ByName map[string]P
 }
 
-// change makes the change with the given number, and returns the parts that lose their place by it.
-func change[P any](o *order[P], number, n int, base func(*P) *part) (displaced []P) {
+// change makes the change with the given number.
+func change[P any](o *order[P], number, n int, base func(*P) *part) {
 	var fresh P
 	base(&fresh).ID = 100 + n
 	i := n % len(o.Parts)
@@ -56,22 +56,18 @@ func change[P any](o *order[P], number, n int, base func(*P) *part) (displaced [
 		base(&p).Count++
 		o.ByName[key] = p
 	case 5:
-		displaced = append(displaced, o.Parts[i])
 		base(&o.Parts[i]).Count++
 	case 6:
-		displaced = append(displaced, o.Parts[i])
 		o.Parts = slices.Delete(o.Parts, i, i+1)
 	case 7:
-		displaced = append(displaced, o.ByName[key])
 		delete(o.ByName, key)
 	case 8:
-		displaced = append(displaced, *o.Spare)
 		o.Spare = nil
 	}
-	return displaced
 }
 
-// An older and a newer build make the same changes. The older one gets the same result, unless a new field loses its place.
+// An older and a newer build make the same changes. The older one gets the same result, unless it may have changed an
+// element that has the new field.
 func TestOlderTypeWritesWhatNewerTypeWrites(t *testing.T) {
 	for seed := range uint64(2000) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -85,17 +81,18 @@ func TestOlderTypeWritesWhatNewerTypeWrites(t *testing.T) {
 		var older order[part]
 		_ = json.Unmarshal(stored, &older)
 
-		mustFail := false
-		for _, number := range r.Perm(9)[:2] {
-			n := r.IntN(60)
-			if number == 4 && mustFail {
-				continue // it could add a deleted entry again, which then has its place back
-			}
-			change(&older, number, n, func(p *part) *part { return p })
-			for _, p := range change(&want, number, n, func(p *newPart) *part { return &p.part }) {
-				mustFail = mustFail || p.Name != 0
-			}
+		before := slices.Clone(want.Parts)
+		numbers := r.Perm(9)[:2]
+		if numbers[0] == 7 && numbers[1] == 4 {
+			continue // that could add a deleted entry again, which then has its place back
 		}
+		for _, number := range numbers {
+			n := r.IntN(60)
+			change(&older, number, n, func(p *part) *part { return p })
+			change(&want, number, n, func(p *newPart) *part { return &p.part })
+		}
+		mustFail := slices.ContainsFunc(before, func(p newPart) bool { return p.Name != 0 && !slices.Contains(want.Parts, p) }) &&
+			slices.ContainsFunc(want.Parts, func(p newPart) bool { return !slices.Contains(before, p) })
 		data, err := overwrite(stored, older)
 		var got order[newPart]
 		_ = json.Unmarshal(data, &got)
@@ -128,14 +125,34 @@ func TestUnknownFields(t *testing.T) {
 		{write(overwrite([]byte(`[{"ID":1,"COUNT":0}]`), []part{{ID: 2}})), `[{"ID":2}]`},
 		{write(overwrite([]byte(`{"Part":{"x":1}}`), sparse{N: 1})), `{"N":1,"Part":{"x":1}}`},
 		{write(overwrite([]byte(`[{"ID":1,"x":1},{"ID":1,"x":2}]`), []part{{ID: 1}, {}, {ID: 1}})), `[{"ID":1,"x":1},{"ID":0},{"ID":1,"x":2}]`},
-		{write(overwrite([]byte(`[{"ID":1,"x":1},{"ID":1}]`), []part{{ID: 1}})), `[0] was changed or removed`},
+		{write(overwrite([]byte(`[{"ID":1,"x":1},{"ID":1}]`), []part{{ID: 1}})), `[0] may have been changed`},
+		{write(overwrite([]byte(`[{"ID":1,"x":1},{"ID":1,"x":1}]`), []part{{ID: 1}})), `[{"ID":1,"x":1}]`},
+		{write(overwrite([]byte(`[{"ID":1,"a":null,"b":false,"c":0,"d":"","e":[ ],"f":{}}]`), []part{{ID: 2}})), `[{"ID":2}]`},
+		{write(overwrite([]byte(`[{"ID":1,"a":" ","b":0}]`), []part{{ID: 2}})), `the unknown field "a"`},
+		{write(overwrite([]byte(`{"ID":1,"x":false}`), part{ID: 2})), `{"ID":2,"x":false}`},
+		{write(overwrite([]byte(`[{"ID":1,"x":1}]`), []part(nil))), `null<nil>`},
+		{write(overwrite([]byte(`{"N":1,"Part":{"ID":1,"x":1}}`), sparse{N: 1})), `{"N":1}`},
 		{write(overwrite([]byte(`{"a":1}`), map[string]any{"b": 2})), `{"b":2}`},
 		{write(overwrite([]byte(`{"ID":"a","x":1}`), part{})), "its type cannot read"},
 		{write(overwrite([]byte(`{"New":1,"x":1}`), renamed{2})), `{"New":2,"x":1}`},
-		{write(overwrite([]byte(`{"Old":5}`), renamed{2})), `changed beside the stored field "Old"`},
+		{write(overwrite([]byte(`{"Old":5}`), renamed{2})), "a stored field that is never written"},
 	} {
 		if !strings.Contains(c.got, c.want) {
 			t.Errorf("got %s, want %s", c.got, c.want)
+		}
+	}
+}
+
+func TestDecodeAllOverlooksOnlyEmptyFields(t *testing.T) {
+	for data, want := range map[string]string{
+		`{"name":"a","Main":{"COUNT":1},"ByName":{"x":{}}}`: "<nil>",
+		`{"x":"","Parts":[{"x":0}]}`:                        "<nil>",
+		`{"x":1,"y":0}`:                                     `the field "x"`,
+		`{"Parts":[{"x":true},{"y":null}]}`:                 `the field "x"`,
+		`{"ByName":{"a":{"x":[0]},"b":{"y":0}}}`:            `the field "x"`,
+	} {
+		if _, err := codec.DecodeAll[order[part]](codec.JSON{}, []byte(data), "result", "k"); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", data, err, want)
 		}
 	}
 }
