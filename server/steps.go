@@ -171,7 +171,7 @@ func Sleep(t *TaskCtx, name string, d time.Duration) error {
 }
 
 // HasReached reports whether the task had reached a step or a wait when this attempt began. With it, changed code can
-// take the path that a running workflow has taken before. It is false for a wait that was resolved before it began.
+// take the path that a running workflow has taken before.
 func (t *TaskCtx) HasReached(name string) bool {
 	return slices.Contains(t.attempt.Steps.Reached(), name)
 }

@@ -117,7 +117,6 @@ func TestRestorePausesWaits(t *testing.T) {
 		c.GetWrite().Timers = []*wire.TimerChange{
 			{Id: &wire.TimerID{Name: "retried alarm"}, DueUs: due, State: &wire.TimerState{ScheduledUs: due}},
 			{Id: wire.TaskTimer("waits", ""), DueUs: due, State: &wire.TimerState{Waiting: wire.WaitPrefix + "approval"}},
-			{Id: wire.TaskTimer("woken", ""), DueUs: due, State: &wire.TimerState{ScheduledUs: due}},
 		}
 	}))
 	for _, round := range []struct {
@@ -137,11 +136,11 @@ func TestRestorePausesWaits(t *testing.T) {
 			timer = h.s.CorrectWait(timer)
 			got = append(got, timer.GetDueUs(), timer.GetState().GetScheduledUs())
 		}
-		if want := []uint64{due, due, due + round.shift, 0, due, due + round.shift}; !slices.Equal(got, want) {
+		if want := []uint64{due, due, due + round.shift, 0}; !slices.Equal(got, want) {
 			t.Errorf("after the restore %+v, the times are %v, want %v", round, got, want)
 		}
-		if n := h.s.CountWaits(); n != 2 {
-			t.Errorf("%d tasks wait, want 2", n)
+		if n := h.s.CountWaits(); n != 1 {
+			t.Errorf("%d tasks wait, want 1", n)
 		}
 	}
 }

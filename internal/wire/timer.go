@@ -83,11 +83,6 @@ func (t *Timer) AwaitsCode() bool {
 	return t.IsHeld() && t.GetState().GetKept().GetError().GetCode() == Code_UNKNOWN_METHOD
 }
 
-// IsInWait reports whether the timer has a task with a wait or a sleep that has not ended. The wait's deadline is the
-// timer's due time or, while the task is woken for the value of another wait, TimerState.ScheduledUs.
-func (t *Timer) IsInWait() bool {
-	if t.GetState().GetWaiting() != "" {
-		return !t.IsHeld() // otherwise the timeout has passed, and no code could act on it
-	}
-	return t.GetId().IsTask() && t.GetState().GetResult() == nil && t.GetState().GetScheduledUs() != 0
-}
+// IsInWait reports whether the timer has a task with a wait or a sleep whose deadline is the timer's due time. The wait
+// of a held task has timed out, but no code could act on that.
+func (t *Timer) IsInWait() bool { return t.GetState().GetWaiting() != "" && !t.IsHeld() }

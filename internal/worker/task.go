@@ -142,7 +142,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	return write, nil
 }
 
-// spansRestore reports whether a timer is due for the timeout of a wait that began before the cluster was restored.
+// spansRestore reports whether a timer is due for the timeout of a wait that began before the jump after a restore.
 func spansRestore(t *wire.Timer) bool {
 	return t.GetState().GetSpansRestore() && t.GetState().GetWaiting() != ""
 }
@@ -252,4 +252,9 @@ func (a *activation) causeOf(task *wire.TimerID) uint64 {
 		}
 	}
 	return 0
+}
+
+func (w *Worker) awaitsJumpAfterRestore() (awaits bool) {
+	w.cfg.View(func(st *store.Reader) { awaits = st.AwaitsJumpAfterRestore() })
+	return awaits
 }

@@ -268,6 +268,7 @@ func New(cfg Config) *Worker {
 		stallBegan: newBroadcast(),
 	}
 	w.app.FeatureLevel = w.featureLevel
+	w.app.AwaitsJumpAfterRestore = w.awaitsJumpAfterRestore
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.renewals.w = w
 	w.shedder = newShedder(w.app, cfg.Clock.Now, cfg.Logger)

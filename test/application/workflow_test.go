@@ -611,17 +611,50 @@ func TestWorkflowCommitKeepsAReplyThatIsNotJSON(t *testing.T) {
 	})
 }
 
-func TestWorkflowTakesTheAnswerOfARenamedWait(t *testing.T) {
+func TestWorkflowWithARenamedWaitIsHeldInsteadOfTimingOut(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
-		f.start(f.step("charge"), wait("approval"), f.step("ship"))
+		f.start(wait("approval"), f.step("refund"))
 		f.AwaitTasks("s")
-		f.deploy(f.step("charge"), wait("decision"), f.step("ship"), wait("delivery"))
+		f.deploy(wait("decision"), f.step("refund"))
 		f.resolve("decision", "yes")
-		f.wantEffects("charge", "ship")
-		wantCode(t, f.tryResolve("approval", "no"), baton.CodeWaitEnded)
-		f.resolve("delivery", "arrived")
-		f.wantResults("charge yes ship arrived")
+		f.Advance(2 * day)
+		f.wantKept("s", 1)
+		f.wantEffects()
 	})
+}
+
+func TestWorkflowRecordsThatItHasPassedAnEarlyAnswer(t *testing.T) {
+	for name, next := range map[string]func(*workflow) code{
+		"a step":               func(f *workflow) code { return f.step("next") },
+		"a step that is tried": func(f *workflow) code { return f.stepWith("next", failsUntil(2)) },
+		"a commit":             func(f *workflow) code { return f.commit("next", func(*server.Tx) error { return nil }) },
+		"a wait":               func(*workflow) code { return returns("") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorkflow(t, func(t *testing.T, f *workflow) {
+				var reached []bool
+				observe := func(t *server.TaskCtx) (string, error) {
+					reached = append(reached, t.HasReached("early"))
+					return "", nil
+				}
+				original := sequence(wait("first"), observe, wait("early"), next(f), wait("last"))
+				f.start(original)
+				f.resolve("early", "yes")
+				f.resolve("first", "go")
+				f.AwaitTasks("s")
+
+				f.deploy(wait("first"), next(f), wait("last"))
+				f.resolve("last", "go")
+				f.wantKept("s", 1)
+				f.deploy(original)
+				f.retry("s")
+				f.wantKept("s", 0)
+				if reached[0] || !reached[len(reached)-1] {
+					t.Errorf("in its attempts, the task has reached the wait: %v", reached)
+				}
+			})
+		})
+	}
 }
 
 func TestWorkflowKeepsItsDeadlineAfterAnEarlyAnswer(t *testing.T) {

@@ -25,8 +25,8 @@ var workflowMutants = []Mutant{
 			},
 			{
 				"internal/worker/handler/journal.go",
-				"\terr = tx.journalOf(t.GetId()).record(key, o)\n",
-				"\terr = tx.journalOf(t.GetId()).record(key, o)\n\tif err == errHasOutcome {\n\t\treturn nil\n\t}\n",
+				"\terr := tx.journalOf(t.GetId()).record(key, o)\n",
+				"\terr := tx.journalOf(t.GetId()).record(key, o)\n\tif err == errHasOutcome {\n\t\treturn nil\n\t}\n",
 			},
 		},
 	},
@@ -36,7 +36,7 @@ var workflowMutants = []Mutant{
 		Fault:     "a task goes on although it has not replayed all finished steps",
 		Storm:     "crash",
 		Edits: []Edit{
-			{"internal/worker/task/replay.go", "\t\tif !e.Early {\n", "\t\tif false {\n"},
+			{"internal/worker/task/replay.go", "\t\t\tr.expected[e.Key] = e.Order\n", ""},
 		},
 	},
 }

@@ -15,6 +15,12 @@ type Guard struct {
 	Log   *slog.Logger
 	// FeatureLevel returns the cluster's level. If it is nil, handlers may use all features.
 	FeatureLevel func() uint32
+	// AwaitsJumpAfterRestore, if it is not nil, reports whether log time has yet to jump over the outage of a restore.
+	AwaitsJumpAfterRestore func() bool
+}
+
+func (g *Guard) awaitsJumpAfterRestore() bool {
+	return g.AwaitsJumpAfterRestore != nil && g.AwaitsJumpAfterRestore()
 }
 
 func (g *Guard) featureLevel() uint32 {

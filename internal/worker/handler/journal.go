@@ -19,10 +19,6 @@ import (
 //	a handler resolves  records the value, and makes the timer due                          Tx.Resolve
 //	the wait times out  records the timeout, and begins the next attempt                    Tx.TimeOutWait
 //
-// A value for another wait also makes the timer due, because a deploy may have renamed the wait, and only the task's
-// code can tell. The timer keeps the deadline in TimerState.ScheduledUs meanwhile. Usually the attempt comes back to the
-// same wait, which then continues with that deadline.
-//
 // The deadline is never stored in the journal, because only timers are shifted to the log time of another cell.
 
 // ErrJournalFull ends a task whose journal has no space for a further outcome.
@@ -80,16 +76,6 @@ func (tx *Tx) journalOf(task *wire.TimerID) journal {
 	return journal{tx, CollectionID{Name: wire.Journal(task.GetName(), task.GetKey())}}
 }
 
-// isPending reports whether the task has reached a key that has no outcome yet.
-func (j journal) isPending(key string) (bool, error) {
-	page, err := j.tx.View().Read(&wire.Read{Collection: j.id.Name, Key: key})
-	if len(page.GetItems()) == 0 {
-		return false, err
-	}
-	o, err := DecodeOutcome(page.Items[0].GetValue())
-	return o.Pending, err
-}
-
 // record gives a key its outcome. A key gets one outcome, for good (W1): record fails with errHasOutcome unless the key
 // is new or pending. It also fails with ErrJournalFull.
 func (j journal) record(key string, o Outcome) error {
@@ -106,6 +92,7 @@ func (j journal) record(key string, o Outcome) error {
 				return errHasOutcome
 			}
 			o.Order = former.Order
+			o.Passed = append(former.Passed, o.Passed...)
 			change.Replaced = state.Replacing(old)
 		}
 		change.Value = o.Encode()
@@ -135,22 +122,16 @@ func (j journal) recordAll(outcomes []*wire.Change) (skipped bool, _ error) {
 	return skipped, nil
 }
 
-// beginWait completes next, the change of the task's timer t, for a wait. The caller has set the timer's delay to the
+// beginWait completes next, the change of a task's timer, for a wait. The caller has set the timer's delay to the
 // timeout. If a handler has resolved the wait since the attempt read the journal, the timer is due at once instead.
-func (j journal) beginWait(key string, t *wire.Timer, next *wire.TimerChange) error {
-	continues, err := j.isPending(key)
-	if err == nil {
-		err = j.record(key, Outcome{Pending: true})
-	}
+func (j journal) beginWait(steps *wire.StepReport, next *wire.TimerChange) error {
+	err := j.record(steps.GetWait(), Outcome{Pending: true})
 	if err == errHasOutcome {
 		next.AfterUs = 0
 		return nil
 	}
-	if continues {
-		next.DueUs = t.GetState().GetScheduledUs()
-	}
-	next.State.SpansRestore = continues && t.GetState().GetSpansRestore()
-	next.State.Waiting = key
+	next.State.Waiting = steps.GetWait()
+	next.State.SpansRestore = j.tx.over.guard.awaitsJumpAfterRestore()
 	return err
 }
 
@@ -168,7 +149,6 @@ func (tx *Tx) applySteps(report *wire.TaskReport, t *wire.Timer, next *wire.Time
 		// The next step has attempts, a time limit and a checkpoint of its own.
 		next.State.Attempts = 0
 		next.State.Losses = nil
-		next.State.ScheduledUs = 0
 		next.State.Checkpoint = nil
 		next.State.CheckpointOutputs = report.GetCheckpointOutputs()
 		if next.GetAttempt() != nil {
@@ -180,13 +160,13 @@ func (tx *Tx) applySteps(report *wire.TaskReport, t *wire.Timer, next *wire.Time
 		next.AfterUs = steps.GetLimitUs()
 	}
 	if steps.GetWait() != "" {
-		err = j.beginWait(steps.GetWait(), t, next)
+		err = j.beginWait(steps, next)
 	}
 	return hadOutcome, err
 }
 
 // CommitStep runs a handler as a step of a task, so that the handler's changes and the step's outcome are one Write. The
-// report names the step, without an outcome. The handler does not run if the step has an outcome.
+// report names the step, with an outcome that lacks the result. The handler does not run if the step has an outcome.
 //
 // The result is the handler's reply after one byte: 1 if the task goes on, and 0 if the handler has cancelled the task
 // or closed the session.
@@ -211,7 +191,13 @@ func (tx *Tx) CommitStep(report *wire.TaskReport, run func() ([]byte, error)) ([
 	if tx.isClosing() || !tx.View().IsCurrentAttempt(report.GetAttempt()) {
 		return append([]byte{0}, reply...), nil
 	}
-	outcomes[0].Value = ResultOutcome(reply).Encode()
+	begun, err := DecodeOutcome(outcomes[0].GetValue())
+	if err != nil {
+		return nil, err
+	}
+	o := ResultOutcome(reply)
+	o.Passed = begun.Passed
+	outcomes[0].Value = o.Encode()
 	_, err = tx.ApplyTaskReport(report)
 	return append([]byte{1}, reply...), err
 }
@@ -238,29 +224,16 @@ func (tx *Tx) Resolve(task, taskKey, wait string, value []byte) error {
 		return PermanentError{wire.Errorf(wire.Code_WAIT_ENDED, "cannot resolve %q: the task has ended, or was not started", wait)}
 	}
 	key := wire.WaitPrefix + wait
-	state := CloneState(t)
-	isPending, err := tx.journalOf(t.GetId()).isPending(key)
-	if err != nil {
-		return err
-	}
-	if isPending && state.GetWaiting() != key && state.GetScheduledUs() == 0 {
-		return PermanentError{wire.Errorf(wire.Code_WAIT_ENDED, "cannot resolve %q: the task has gone on without that wait", wait)}
-	}
 	o := ResultOutcome(value)
-	o.Early = !isPending
-	err = tx.journalOf(t.GetId()).record(key, o)
+	o.Early = t.GetState().GetWaiting() != key
+	err := tx.journalOf(t.GetId()).record(key, o)
 	if err == errHasOutcome {
 		return PermanentError{wire.Errorf(wire.Code_WAIT_ENDED, "cannot resolve %q: the wait was resolved before, or has timed out", wait)}
 	}
-	if err != nil || state.GetWaiting() == "" {
+	if err != nil || o.Early {
 		return err
 	}
-	if o.Early {
-		if t.GetSet() == 0 { // the wait has begun in this batch, so its code is current, and its deadline is not known yet
-			return nil
-		}
-		state.ScheduledUs = t.GetDueUs()
-	}
+	state := CloneState(t)
 	state.Waiting = ""
 	return tx.ChangeTimer(&wire.TimerChange{Id: t.GetId(), KeepPayload: true, State: state})
 }

@@ -24,6 +24,9 @@ type Outcome struct {
 	Pending bool `json:"pending,omitempty"`
 	// Early is set if a handler has resolved a wait before the task waited for it.
 	Early bool `json:"early,omitempty"`
+	// Passed has the Order of each early wait that the task has passed on its way to this name. Such a wait costs no
+	// Write of its own, so the next name records it.
+	Passed []uint64 `json:"passed,omitempty"`
 }
 
 // OutcomeError is the last error of a step. Code is the application's own code, or the label of a wire.Code.

@@ -73,6 +73,9 @@ func (s *Steps) planEnd(err error) (*wire.TaskReport, error) {
 	switch reason := err.(type) {
 	case waiting:
 		steps := &wire.StepReport{Wait: reason.key, Advances: true}
+		if len(s.replay.passed) > 0 {
+			steps.Outcomes = []*wire.Change{s.newItem(reason.key, handler.Outcome{Pending: true})}
+		}
 		return &wire.TaskReport{Steps: steps, RetryUs: delayUS(reason.timeout)}, err
 	case held:
 		return s.planHold(reason), err
@@ -96,7 +99,7 @@ func (s *Steps) planEnd(err error) (*wire.TaskReport, error) {
 // describeRunning returns the same outcome for each step that has none yet. s.mu is held.
 func (s *Steps) describeRunning(o handler.Outcome) (outcomes []*wire.Change) {
 	for _, key := range slices.Sorted(maps.Keys(s.running)) {
-		outcomes = append(outcomes, &wire.Change{Key: key, Value: o.Encode()})
+		outcomes = append(outcomes, s.newItem(key, o))
 	}
 	return outcomes
 }

@@ -3,14 +3,17 @@ package task
 import (
 	"encoding/json"
 	"slices"
-	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// pageBytes is the size at which a page of outcomes for an app is full.
-const pageBytes = 1 << 20
+const (
+	// pageBytes is the size at which a page of outcomes for an app is full.
+	pageBytes = 1 << 20
+	// passedMax bounds handler.Outcome.Passed, so that it fits an item beside the largest result.
+	passedMax = 100
+)
 
 // replay is the journal as an attempt has read it at its start, and how much of it the attempt has passed again.
 type replay struct {
@@ -21,9 +24,10 @@ type replay struct {
 	outcomes map[string]json.RawMessage
 	// expected has the keys that earlier attempts have reached and this attempt has not, with their Outcome.Order.
 	expected map[string]uint64
-	// early has the waits that were resolved before the task had reached them, and pendingWaits those that it has reached
-	// and that have no outcome, each with its Outcome.Order.
-	early, pendingWaits map[string]uint64
+	// early has the waits that have a value, and that no attempt has reached yet, with their Outcome.Order.
+	early map[string]uint64
+	// passed has the Outcome.Order of the early waits that this attempt has reached, until the journal records that.
+	passed []uint64
 	// reached has the names that earlier attempts have reached.
 	reached []string
 	// names has the names that the journal or this attempt has used. The value is true if this attempt has.
@@ -32,22 +36,24 @@ type replay struct {
 
 func newReplay(entries []handler.JournalEntry) *replay {
 	r := &replay{
-		outcomes:     map[string]json.RawMessage{},
-		expected:     map[string]uint64{},
-		early:        map[string]uint64{},
-		pendingWaits: map[string]uint64{},
-		names:        map[string]bool{},
+		outcomes: map[string]json.RawMessage{},
+		expected: map[string]uint64{},
+		early:    map[string]uint64{},
+		names:    map[string]bool{},
+	}
+	wasPassed := map[uint64]bool{}
+	for _, e := range entries {
+		for _, order := range e.Passed {
+			wasPassed[order] = true
+		}
 	}
 	for _, e := range entries {
 		r.names[wire.StepName(e.Key)] = false
-		if !e.Early {
+		if !e.Early || wasPassed[e.Order] {
 			r.expected[e.Key] = e.Order
 			r.reached = append(r.reached, wire.StepName(e.Key))
 		} else {
 			r.early[e.Key] = e.Order
-		}
-		if e.Pending && strings.HasPrefix(e.Key, wire.WaitPrefix) {
-			r.pendingWaits[e.Key] = e.Order
 		}
 		if !e.Pending {
 			r.order = append(r.order, e.Key)
@@ -65,15 +71,18 @@ func (r *replay) reach(key string) bool {
 	}
 	r.names[name] = true
 	delete(r.expected, key)
-	// Only changed code can reach a value before a wait that had begun when the value came. That code has renamed the
-	// wait, and its handler has answered under the new name. A wait without an outcome has had no effect, so it may go.
-	for wait, order := range r.pendingWaits {
-		if order < r.early[key] {
-			delete(r.expected, wait)
-		}
+	if order, ok := r.early[key]; ok {
+		r.passed = append(r.passed, order)
+		delete(r.early, key)
 	}
 	return true
 }
+
+// nextPassed returns the value for the next handler.Outcome.Passed. What does not fit is left for later outcomes.
+func (r *replay) nextPassed() []uint64 { return r.passed[:min(len(r.passed), passedMax)] }
+
+// dropPassed notes that the journal has the result of nextPassed.
+func (r *replay) dropPassed() { r.passed = r.passed[len(r.nextPassed()):] }
 
 func (r *replay) hasOutcome(key string) bool {
 	_, ok := r.outcomes[key]

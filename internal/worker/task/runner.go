@@ -251,6 +251,9 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	// Committing the result ends the attempt in the log. The watcher must stop first, or it would take that for a
 	// cancellation, and cancel the call that reports the result.
 	stopWatch()
+	if unused := a.Steps.listUnusedAnswers(); len(unused) > 0 && report.GetRetryUs() == 0 {
+		r.cfg.Log.Warn("a task ends without waiting for an answer that it has got", "session", a.Session, "task", a.Name, "wait", unused[0])
+	}
 	r.countEnd(a.Steps.Current(), report, err, a.reporter.sendResult(report, result, err))
 }
 

@@ -110,7 +110,6 @@ func (s *Steps) TakePage() map[string]json.RawMessage {
 }
 
 // Reached returns the names of the steps and waits that earlier attempts have reached, which the caller must not modify.
-// It omits the waits that were resolved before they began, because the journal does not say when the task passes those.
 func (s *Steps) Reached() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -303,12 +302,11 @@ func (s *Steps) End(key string, result []byte, failure error) (json.RawMessage, 
 	if failure != nil {
 		o = handler.ErrorOutcome(failure)
 	}
-	outcome := o.Encode()
 	if isLast {
 		s.limit.pause()
 	}
-	err = s.record(s.newReport(key, outcome, isLast))
-	return outcome, s.finishStep(key, err)
+	err = s.record(s.newReport(key, o, isLast))
+	return o.Encode(), s.finishStep(key, err)
 }
 
 // checkEnd reports whether a step that has returned gets an outcome now, and whether it completes its request.
@@ -338,12 +336,20 @@ func (s *Steps) endIfAllFailed() error {
 	return s.end(s.failure)
 }
 
-func (s *Steps) newReport(key string, outcome []byte, advances bool) *wire.TaskReport {
+func (s *Steps) newReport(key string, o handler.Outcome, advances bool) *wire.TaskReport {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return &wire.TaskReport{Steps: &wire.StepReport{
-		Outcomes: []*wire.Change{{Key: key, Value: outcome}},
+		Outcomes: []*wire.Change{s.newItem(key, o)},
 		Advances: advances,
 		LimitUs:  uint64((s.limit.limit + handler.ReportGrace).Microseconds()),
 	}}
+}
+
+// newItem returns an item for the journal, which also records the early waits that the task has passed. s.mu is held.
+func (s *Steps) newItem(key string, o handler.Outcome) *wire.Change {
+	o.Passed = s.replay.nextPassed()
+	return &wire.Change{Key: key, Value: o.Encode()}
 }
 
 // record commits a report with an outcome.
@@ -367,6 +373,7 @@ func (s *Steps) finishStep(key string, err error) error {
 		return s.end(err)
 	}
 	delete(s.running, key)
+	s.replay.dropPassed()
 	if len(s.running) == 0 {
 		s.info.Number = 1
 		s.info.Losses = nil
@@ -388,7 +395,8 @@ func (s *Steps) Commit(key, method string, payload []byte) (json.RawMessage, err
 	if answers[0].IdempotencyKey == "" {
 		return answers[0].Outcome, nil
 	}
-	reply, err := s.callHandler(key, method, payload)
+	report := s.newReport(key, handler.Outcome{}, true)
+	reply, err := s.callHandler(report, method, payload)
 	switch {
 	case wire.CodeOf(err) == wire.Code_APPLICATION_ERROR:
 		return s.End(key, nil, handler.PermanentError{Err: err})
@@ -402,9 +410,8 @@ func (s *Steps) Commit(key, method string, payload []byte) (json.RawMessage, err
 }
 
 // callHandler makes the call of a commit. Like a report, the call waits while the session has no space for it.
-func (s *Steps) callHandler(key, method string, payload []byte) ([]byte, error) {
+func (s *Steps) callHandler(report *wire.TaskReport, method string, payload []byte) ([]byte, error) {
 	r := s.reporter
-	report := s.newReport(key, nil, true)
 	report.Attempt = r.info.Ref
 	report.CheckpointOutputs = r.countOutputs()
 	call, err := encodeCall(&wire.TaskCall{Attempt: r.info.Ref, Method: method, Payload: payload, Step: report})
@@ -450,4 +457,14 @@ func (s *Steps) load(ctx context.Context, from handler.Reader) error {
 	}
 	s.replay = newReplay(entries)
 	return nil
+}
+
+// listUnusedAnswers returns the sorted names of the waits that a handler has resolved, and that the task has not reached.
+func (s *Steps) listUnusedAnswers() (names []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, key := range slices.Sorted(maps.Keys(s.replay.early)) {
+		names = append(names, wire.StepName(key))
+	}
+	return names
 }

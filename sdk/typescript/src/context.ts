@@ -325,7 +325,7 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   sleep(name: string, ms: number): Promise<void>
   /**
    * Whether the task had reached a step or a wait when this attempt began. With it, changed code can take the path that a running
-   * workflow has taken before. It is false for a wait that was resolved before it began.
+   * workflow has taken before.
    */
   hasReached(name: string): boolean
 }

@@ -594,8 +594,7 @@ class Task(Reader, Generic[S]):
     def has_reached(self, name: str) -> bool:
         """Whether the task had reached a step or a wait when this attempt began.
 
-        With it, changed code can take the path that a running workflow has taken before. It is false for a wait that was
-        resolved before it began.
+        With it, changed code can take the path that a running workflow has taken before.
         """
         return name in self._workflow.reached
 
