@@ -16,8 +16,8 @@ const (
 	// listAge is the age at which a client in use refreshes its list of nodes.
 	// Nodes come and go while its connections stay open.
 	listAge = 30 * time.Second
-	// loneListAge replaces listAge while the list has only one node, whose loss
-	// would leave the client without any.
+	// loneListAge is the age at which even an idle client refreshes a list that
+	// has only one node, whose loss would leave the client without any.
 	loneListAge = 5 * time.Second
 )
 
@@ -158,14 +158,11 @@ func (b *addressBook) nextHello(now time.Duration, picked string) string {
 	return ""
 }
 
-// refreshAge returns the age at which the present list of nodes is old.
-func (b *addressBook) refreshAge() time.Duration {
+// isLone reports whether the present list has only one node.
+func (b *addressBook) isLone() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.nodes) <= 1 {
-		return loneListAge
-	}
-	return listAge
+	return len(b.nodes) <= 1
 }
 
 // hasOthers reports whether there are addresses that are not in some. If seeds

@@ -58,6 +58,9 @@ type ClientConfig struct {
 	// cluster a second connection for each client and a stream for each
 	// session.
 	Standby bool
+	// FixedNodes is set if no node will ever join the cluster. An idle client then
+	// has no timer, so that a test can let virtual time pass at no cost.
+	FixedNodes bool
 	// Credentials, if set, returns the credentials for the cluster's
 	// authorization. It is called for each Open, Resume and Listen, and when a
 	// node refuses expired credentials, or those of a client that was attached.
@@ -130,6 +133,7 @@ type Client struct {
 	ports  freshPorts
 	pool   *rpcnet.ConnPool
 	book   *addressBook
+	listed chan struct{}  // signals that book has got a list of nodes
 	wg     sync.WaitGroup // sessions' goroutines
 
 	onPushGrace time.Duration
@@ -157,7 +161,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	}
 	c := &Client{
 		cfg: cfg, log: cfg.Log, socket: socket, rng: mrand.New(mrand.NewChaCha8(seed)), sessions: map[*Session]struct{}{},
-		onPushGrace: onPushGrace,
+		onPushGrace: onPushGrace, listed: make(chan struct{}, 1),
 	}
 	c.ports.network = cfg.Network
 	c.slot = c.rng.Float64()
@@ -174,7 +178,9 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 		_ = c.Close()
 		return nil, err
 	}
-	c.wg.Go(func() { c.followNodes(c.pool.Context()) })
+	if !cfg.FixedNodes {
+		c.wg.Go(func() { c.followNodes(c.pool.Context()) })
+	}
 	return c, nil
 }
 
@@ -278,18 +284,22 @@ func (c *Client) refreshNodes(ctx context.Context, addr string, f rpcnet.DialOpt
 	}
 }
 
-// followNodes refreshes the list of nodes until ctx ends, because sessions that
-// stay attached cause no other Hello. It uses only open connections, and lets
-// those of a client without sessions close.
+// followNodes refreshes the list of nodes while it has only one, until ctx ends,
+// because sessions that stay attached cause no other Hello. It uses only open
+// connections, and lets those of a client without sessions close. A client that
+// knows several nodes needs no timer: it gets a new list with each connection.
 func (c *Client) followNodes(ctx context.Context) {
 	for {
-		age := c.book.refreshAge()
-		if env.Sleep(ctx, c.cfg.Clock, age+c.jitter(age)) != nil {
+		select {
+		case <-c.listed:
+		case <-ctx.Done():
 			return
 		}
-		addrs := c.book.others(c.cfg.Clock.Now(), "", false)
-		if i := slices.IndexFunc(addrs, c.pool.HasConnTo); i >= 0 && c.hasSessions() {
-			c.refreshNodes(ctx, addrs[i], rpcnet.DialOptions{})
+		for c.book.isLone() && env.Sleep(ctx, c.cfg.Clock, loneListAge+c.jitter(loneListAge)) == nil {
+			addrs := c.book.others(c.cfg.Clock.Now(), "", false)
+			if i := slices.IndexFunc(addrs, c.pool.HasConnTo); i >= 0 && c.hasSessions() {
+				c.refreshNodes(ctx, addrs[i], rpcnet.DialOptions{})
+			}
 		}
 	}
 }
@@ -357,6 +367,10 @@ func (c *Client) handleHello(addr string, h *wire.HelloOK, rtt time.Duration) er
 		)
 	}
 	c.book.setNodes(c.cfg.Clock.Now(), rtt, h.GetSelf(), h.GetNodes())
+	select {
+	case c.listed <- struct{}{}:
+	default:
+	}
 	c.book.markReached(addr)
 	return nil
 }

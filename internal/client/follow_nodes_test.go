@@ -44,7 +44,7 @@ func TestIdleClientLearnsNodesThatJoin(t *testing.T) {
 
 	hasJoined.Store(true)
 	rig.ShortTimeout.Eventually(t, "the client knows the new node", func() bool { return c.book.find("b") != "" })
-	if age := c.book.refreshAge(); age != listAge {
-		t.Errorf("a list of two nodes is refreshed after %v", age)
+	if c.book.isLone() {
+		t.Error("the client still asks for the list")
 	}
 }

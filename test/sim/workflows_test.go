@@ -153,6 +153,36 @@ func TestWaitsKeepTheirTimeAfterRestoreOfCluster(t *testing.T) {
 	})
 }
 
+// TestWaitsOutlastTheJumpAfterARestore: log time jumps only when a second voter has joined. A wait that begins before
+// that has its whole time.
+func TestWaitsOutlastTheJumpAfterARestore(t *testing.T) {
+	const timeout, inaccuracy = time.Minute, 10 * time.Second
+	workflowScene(t, func(s *stage) {
+		time.Sleep(10 * time.Second) // the leader records the wall clocks
+		l := s.openWorkflows(4)
+		runs := l.startEach(func() [][]*op {
+			return [][]*op{{{kind: opSleep, duration: 20 * time.Second}}, {{kind: opWait, duration: timeout}}}
+		})
+		time.Sleep(10 * time.Second)
+		added := s.restoreCell("", s.saveCell(""))
+		time.Sleep(time.Hour)
+		s.startAll(added[:1])
+		for _, r := range runs {
+			<-r.ops()[1].asked
+		}
+		time.Sleep(time.Second)
+		s.startAll(added[1:])
+		rig.Must(t, s.admin.Close())
+		s.admin = s.adminOf(added...)
+		for _, r := range runs {
+			if lasted := s.awaitEnd(r.ops()[1]); (lasted - timeout).Abs() > inaccuracy {
+				t.Errorf("%v has timed out after %v instead of %v", r.ops()[1], lasted, timeout)
+			}
+		}
+		s.expectCounts(l.finishEach(runs, s.admin), "completed")
+	})
+}
+
 // TestWorkflowsSurviveRestoreOfSessions: sessions are closed, and restored with their tasks.
 func TestWorkflowsSurviveRestoreOfSessions(t *testing.T) {
 	workflowScene(t, func(s *stage) {

@@ -87,6 +87,7 @@ func (t *tab) attach(ctx context.Context, c *memcluster.Cluster, open bool) erro
 		Addrs: []string{memcluster.NodeAddr(0)}, TLS: &tls.Config{}, Network: t.link, Clock: c.Clock,
 		Credentials:    func(context.Context, string) ([]byte, error) { return token, nil },
 		Hooks:          client.Hooks{OnAttempt: onAttempt},
+		FixedNodes:     true,
 		RequestTimeout: time.Hour, // each request has a context with a deadline
 	})
 	if err != nil {
