@@ -83,7 +83,7 @@ MODULE = github.com/baton-cluster/baton
 TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...))
 
 # Random tests draw the same in each run here, and something new in make test-long.
-test test-all race: export RAPID_SEED = 1
+test test-all race check-computing: export RAPID_SEED = 1
 
 .PHONY: test
 test: ## while you work: all tests that start no node, and one of three real nodes; two minutes
@@ -92,7 +92,7 @@ test: ## while you work: all tests that start no node, and one of three real nod
 .PHONY: test-all
 test-all: GOTEST += -p $(PACKAGES_AT_ONCE)
 test-all: test ## make test, and then the Go packages that start nodes
-	$(GOTEST) -short $(filter $(NODE_PACKAGES),$(LONGEST)) $(NODE_PACKAGES)
+	$(GOTEST) -short $(filter-out $(SKIPPED_PACKAGES),$(filter $(NODE_PACKAGES),$(LONGEST)) $(NODE_PACKAGES))
 	cd test/jepsen-lite && $(GOTEST) -short ./...
 
 .PHONY: race
@@ -100,9 +100,9 @@ race: export GORACE = suppressions=$(CURDIR)/test/race.supp
 race: ## the worker, the client and their connections under the race detector
 	BATON_ONE_PASS=1 $(GOTEST) -p $(PACKAGES_AT_ONCE) -short -race $(CONCURRENT)
 
-# These suites leave about one processor idle. They run one at a time.
-WAITING = test-python-quick test-sdk check-web
-# These have no deadlines in real time, so they can run beside WAITING at a low priority.
+# These suites often leave a processor idle. They run one at a time.
+WAITING = test-python-quick test-sdk check-web test-all race
+# These, and the package of the simulation, have no deadlines in real time. They run beside WAITING at a low priority.
 COMPUTING = vet fmt-check $(LINT) check-sim
 
 .PHONY: check
@@ -112,10 +112,11 @@ check: build generate-check ## before a change lands, and in CI: also real nodes
 
 .PHONY: check-waiting check-computing
 check-waiting:
-	@set -e; for suite in $(WAITING); do $(MAKE) $$suite; done
+	@set -e; for suite in $(WAITING); do $(MAKE) $$suite SKIPPED_PACKAGES=./test/sim; done
 
 check-computing:
 	nice $(MAKE) $(COMPUTING)
+	nice $(GOTEST) -short ./test/sim
 
 .PHONY: soak
 soak: ## before a release: every other suite, or those in SOAK="mutants explore", with a table of the results; hours
