@@ -14,7 +14,7 @@ import (
 
 // This file has what happens to due work whose handler this node's build lacks, as after a rollback. The work waits, as
 // handler.Absences says. Then a task that has not ended is held, and any other work is kept as a failure. No failure hook
-// runs: the hook of a build that does not know the work could only drop it.
+// is called, because a hook that does not know the work would return without handling it, and the work would be lost.
 
 const (
 	// absenceRenewal is how often waiting work renews its record in handler.Absences.

@@ -232,8 +232,8 @@ func (s *Steps) refuse(misuse error) error {
 	return s.end(misuse)
 }
 
-// RefuseOverlap ends the attempt because the task has asked for the second key before the first had ended, or has
-// returned before that if second is empty. An SDK reports this when it replays, or sends its requests, one at a time.
+// RefuseOverlap ends the attempt because the task has begun the second key while the first was still running. An empty
+// second key means that the task has returned instead. SDKs report this, because the node sees their requests one by one.
 func (s *Steps) RefuseOverlap(first, second string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
