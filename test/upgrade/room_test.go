@@ -39,6 +39,10 @@ var largeValue = `"` + strings.Repeat("x", 8<<10) + `"`
 
 // attempts are the requests that each session gets while there is no room, in order. The session has the keys "small",
 // "large", "n" and "tiny".
+//
+// The increment without a key has a session of its own, which no node has called before. If a node must send a refused call
+// twice, the session keeps the refusal as that call's reply (R2). The node's next call releases that reply, which frees more
+// bytes than such an increment adds. Each other attempt that follows a refusal either adds more than that, or frees bytes.
 var attempts = []struct {
 	name, method, path, body string
 	keyed                    bool
@@ -47,7 +51,7 @@ var attempts = []struct {
 	{"large overwrite", http.MethodPut, "/keys/large", strings.ReplaceAll(largeValue, "x", "y"), false},
 	{"smaller large overwrite", http.MethodPut, "/keys/large", `"` + strings.Repeat("z", 6<<10) + `"`, false},
 	{"keyed overwrite", http.MethodPut, "/keys/small", "3", true},
-	{"increment", http.MethodPost, "/keys/n/incr", "", false},
+	{"increment", http.MethodPost, "-counter/keys/n/incr", "", false},
 	{"keyed increment", http.MethodPost, "/keys/n/incr", "", true},
 	{"growth", http.MethodPut, "/keys/new", largeValue, false},
 	{"new session", http.MethodPut, "-new/keys/new?open", "1", false},
@@ -160,6 +164,7 @@ func (c *roomTest) try(begin shortage, level uint32) outcomes {
 	for _, owner := range c.Nodes {
 		for _, gateway := range c.Nodes {
 			c.store(id(owner, gateway), owner.Name, map[string]string{"small": "1", "large": largeValue, "n": "1", "tiny": "1"})
+			c.store(id(owner, gateway)+"-counter", owner.Name, map[string]string{"n": "1"})
 		}
 	}
 	end := begin()
@@ -285,11 +290,14 @@ func (c *roomTest) lowDisks(nodes ...*localcluster.Node) shortage {
 		for _, n := range nodes {
 			c.fillVolume(n)
 		}
+		// A node's status shows a low disk before the log has the node's report, from which on writes are refused.
+		c.await("the shortage in the log", func() bool { return c.status().ShortOfDisk })
 		return func() {
 			for _, n := range nodes {
 				rig.Must(c.t, os.Remove(c.fillerOf(n)))
 				c.await("room on "+n.Name, func() bool { return !c.storageOf(n).DiskLow })
 			}
+			c.await("the end of the shortage in the log", func() bool { return !c.status().ShortOfDisk })
 			rig.Must(c.t, c.WaitHealthy(c.ctx, time.Minute))
 		}
 	}
