@@ -6,11 +6,7 @@
 #     - job_name: baton
 #       static_configs: [{ targets: ['n1:7402', 'n2:7402', 'n3:7402'] }]
 #
-# For the pods of kubernetes.yaml:
-#
-#     - job_name: baton
-#       kubernetes_sd_configs: [{ role: pod, selectors: [{ role: pod, label: app=baton }] }]
-#       relabel_configs: [{ source_labels: [__meta_kubernetes_pod_name], target_label: instance }]
+# With the Helm chart, set metrics.podMonitor.enabled, which names the job in that way.
 #
 # All cells of a cluster belong to the same job. Once there are several, the metrics have the label "cell".
 groups:

@@ -96,7 +96,7 @@ class Dev {
 
   /** Starts the continuous backup, and resolves when it has a base. */
   async backUpContinuously() {
-    this.operate('snapshot', 'policy', 'set', `to=${join(this.#dir, 'archive')}`)
+    this.operate('settings', 'set', `backup-to=${join(this.#dir, 'archive')}`)
     await until('a base is written', () => !JSON.parse(this.operate('status', '--json')).backup.awaits_base)
   }
 
