@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-
-	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
 // shards is how many histograms the clients share. One for each would take many megabytes, and one for all would be
@@ -43,13 +41,11 @@ func (l Load) Run(ctx context.Context, during func(context.Context) error) (Resu
 	defer stop()
 	var latencies [shards]Histogram
 	begun := time.Now()
-	never := begun.AddDate(1, 0, 0)
 	for client := range l.Clients {
 		group.Go(func() error {
-			pacer := demo.NewPacer(begun, l.Rate, l.Clients, client)
-			for {
-				due, ok := pacer.Next(running, never)
-				if !ok {
+			for n := client; ; n += l.Clients {
+				due := l.awaitDue(running, begun, n)
+				if running.Err() != nil {
 					return ctx.Err()
 				}
 				err := l.Do(ctx, client)
@@ -105,4 +101,16 @@ func Retry(ctx context.Context, delay time.Duration, try func(context.Context) e
 			return err
 		}
 	}
+}
+
+// awaitDue waits until the nth operation of all clients is due, or ctx ends, and returns when it is due.
+func (l Load) awaitDue(ctx context.Context, begun time.Time, n int) time.Time {
+	if l.Rate <= 0 {
+		return time.Now()
+	}
+	due := begun.Add(time.Second * time.Duration(n) / time.Duration(l.Rate))
+	if wait := time.Until(due); wait > 0 {
+		_ = Sleep(ctx, wait) // the caller checks ctx
+	}
+	return due
 }
