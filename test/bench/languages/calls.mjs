@@ -2,8 +2,11 @@
 // nodes. The languages take turns, and the report has the medians. It needs Linux.
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
+import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Cluster } from '../../web/cluster.mjs'
 
 const turns = Number(process.env.TURNS ?? 7),
@@ -30,18 +33,16 @@ const apps = {
 process.once('exit', () => Object.values(apps).forEach(app => app.kill('SIGKILL')))
 const agent = new Agent({ keepAlive: true })
 
-/** Resolves to the status of a call. */
-function call(language, caller) {
+/** Resolves to the status of a call. It repeats a call that is refused in an overload, as back ends do. */
+async function call(language, caller) {
   const url = `${cluster.urls()[caller % 3]}/v1/sessions/${language}:${caller}/calls/add?open`
-  return new Promise((resolve, reject) =>
-    request(
-      url,
-      { agent, method: 'POST', headers: { authorization: `Bearer ${token}`, 'idempotency-key': randomUUID() } },
-      response => response.resume().on('end', () => resolve(response.statusCode)),
-    )
-      .on('error', reject)
-      .end('1'),
-  )
+  const headers = { authorization: `Bearer ${token}`, 'idempotency-key': randomUUID() }
+  for (;;) {
+    const [response] = await once(request(url, { agent, method: 'POST', headers }).end('1'), 'response')
+    const body = await text(response)
+    if (response.statusCode !== 503 || JSON.parse(body).code !== 'overloaded') return response.statusCode
+    await sleep(1000 * response.headers['retry-after'])
+  }
 }
 
 /** Lets each caller call its own session for some time, and returns the microseconds of a call. */

@@ -63,16 +63,26 @@ async function measure(slowMs, seconds) {
   for (let turn = 1; turn <= turnCount; turn++) {
     const eve = pageOf(`eve${turn}`) // a new user has a full allowance
     const sessions = Array.from({ length: sessionCount }, (_, i) => eve.session(`room:eve${turn}-${i}`, { open: true }))
-    await Promise.all(sessions.map(session => session.call('add')))
+    for (const session of sessions) await session.call('add') // all at once might be refused
     const quiet = await timeCalls(bob, seconds / 2)
     let isOver = false
     let runs = 0
+    let refusals = 0
     const abuse = sessions.map(async session => {
-      for (; !isOver; runs++) await session.query('slow', slowMs).catch(() => {})
+      while (!isOver) {
+        try {
+          await session.query('slow', slowMs)
+          runs++
+        } catch (error) {
+          refusals++
+          await sleep(error.retryAfterMs)
+        }
+      }
     })
     const busy = await timeCalls(bob, seconds)
     isOver = true
-    console.log(`turn ${turn}: quiet: ${describe(quiet)}; beside ${runs} queries of ${slowMs} ms: ${describe(busy)}`)
+    const load = `${runs} queries of ${slowMs} ms and ${refusals} refused ones`
+    console.log(`turn ${turn}: quiet: ${describe(quiet)}; beside ${load}: ${describe(busy)}`)
     await Promise.all(abuse)
   }
   await cluster.stop()
