@@ -63,7 +63,7 @@ async function logBytes() {
       () => false,
     ),
   )
-  execFileSync(baton, ['limits', '--pki', cluster.pki, '--addr', cluster.nodes[0].mgmt_addr]) // returns when the node has all committed entries
+  execFileSync(baton, ['settings', '--pki', cluster.pki, '--addr', cluster.nodes[0].mgmt_addr]) // returns when the node has all committed entries
   return Number(/^baton_log_bytes_total (\S+)/m.exec(await (await fetch(`http://${metrics}/metrics`)).text())[1])
 }
 

@@ -139,7 +139,7 @@ async function test(browser, urls) {
   await hasMembers('room:1', 'bob')
 
   console.log('a closed room')
-  await backEnd.session('room:1').close()
+  await backEnd.session('room:1').destroy()
   await bob.sees('You cannot join', 'bob: Hello')
   await bob.page.waitForSelector('[role=alert]')
   await bob.show('home')
