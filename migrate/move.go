@@ -53,8 +53,8 @@ type Params struct {
 // InputKind is the kind of event that an Input reports.
 type InputKind uint8
 
-// The kinds of Input. All but InStart and InTime report the result of an Action. Each comment names the fields of Input
-// that are set for the kind. If the action has failed, Err is set instead.
+// The kinds of Input. All but InStart, InTime and InCancel report the result of an Action. Each comment names the fields
+// of Input that are set for the kind. If the action has failed, Err is set instead.
 const (
 	// InStart starts the move. It is the first input of each Move.
 	InStart InputKind = iota
@@ -78,6 +78,8 @@ const (
 	InObserved
 	// InTime reports only that time has passed. It is due at the time that Move.Deadline returns.
 	InTime
+	// InCancel asks the move to give up with the error Err. A move whose transfer has begun ignores it.
+	InCancel
 )
 
 // Input is an event for Move.Step. Kind determines which fields are set.
@@ -341,6 +343,8 @@ func (h *Move) Step(now time.Duration, in Input) []Action {
 		h.handleResponse(now, in)
 	case InObserved:
 		h.handleObserved(now, in)
+	case InCancel:
+		h.handleCancel(now, wire.AsError(in.Err))
 	case InTime:
 		switch {
 		case now >= h.deadline:

@@ -30,6 +30,16 @@ func (h *Move) handleCallError(now time.Duration, call ActionKind, err error) {
 	h.abort(now, wire.Errorf(e.Code, "worker %s did not %s: %s", worker, action, e.Message))
 }
 
+// handleCancel ends a move that still waits for its confirmation, its target or its clients.
+func (h *Move) handleCancel(now time.Duration, cause *wire.Error) {
+	switch h.state {
+	case WaitingConfirmation:
+		h.finishRefused(now, cause)
+	case Preparing:
+		h.abort(now, cause)
+	}
+}
+
 // abort begins to abort the move. It records cause, unless an earlier cause is on record, and proposes AbortMigration.
 // If BeginMigration has no result yet, handleBeginResult proposes the abort later.
 func (h *Move) abort(now time.Duration, cause *wire.Error) {

@@ -91,9 +91,11 @@ func (r *randomRun) random() {
 		}
 		return nil
 	}
-	switch rapid.IntRange(0, 16).Draw(r.t, "what") {
+	switch rapid.IntRange(-1, 16).Draw(r.t, "what") {
 	default:
 		r.advance()
+	case -1:
+		r.step(Input{Kind: InCancel, Err: errors.New("canceled")})
 	case 0:
 		r.step(Input{Kind: InChecked, Plan: testPlan(), Err: fail()})
 	case 1:

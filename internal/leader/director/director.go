@@ -49,7 +49,7 @@ type Tunables struct {
 	// Default 64: each move pauses one session, and concurrent moves share log entries.
 	// Twice as many made a drain hardly faster and its pauses longer. A batch counts as one move.
 	DrainConcurrency int
-	// MovesMax bounds all concurrent migrations of a director. Default 256.
+	// MovesMax bounds the concurrent migrations of a director. Only evacuations may exceed it. Default 256.
 	MovesMax int
 	// TransfersMax bounds the sessions that are frozen for transfer at the same time.
 	// Other sessions are served while they wait. Default 16: enough to share log
@@ -215,6 +215,11 @@ func (d *Director) RequestScan() {
 // final: this director stopped, and the next one ends the move.
 // DEADLINE_EXCEEDED: ctx ended first, and the move continues.
 func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Report, error) {
+	return d.migrate(ctx, req, (*run).startMove)
+}
+
+// migrate is Migrate. The callback start runs in the director's loop, and begins, queues or rejects the move.
+func (d *Director) migrate(ctx context.Context, req migrate.Request, start func(*run, *move)) (migrate.Report, error) {
 	none := migrate.Report{Session: req.Session, To: req.Target}
 	if err := req.Validate(); err != nil {
 		return none, err
@@ -237,7 +242,7 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 		return none, err
 	}
 	m := &move{req: req, done: make(chan struct{})}
-	if !r.postToLoop(func() { r.startMove(m) }) {
+	if !r.postToLoop(func() { start(r, m) }) {
 		return none, errNotLeader()
 	}
 	select {

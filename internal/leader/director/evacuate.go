@@ -98,27 +98,34 @@ func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
 // evacuate tries once to move each session of a type off the node that lacks its app. It reports whether all have left.
 func (e *evacuator) evacuate(ctx context.Context, l lack) (isEmpty bool) {
 	for page := (store.Page{Prefix: l.prefix, Limit: e.d.cfg.AssignBatch}); ctx.Err() == nil; {
-		sessions, targets, last := e.placePage(l, page)
+		placed, last := e.placePage(l, page)
 		page.After = last
 		if last == "" {
 			break
 		}
-		if len(sessions) > 0 {
+		if n := len(placed.sessions) + len(placed.migrating); n > 0 {
 			e.d.cfg.Log.Info(
 				"sessions leave a node that has no app for them",
 				"worker", l.worker,
 				"prefix", l.prefix,
-				"sessions", len(sessions),
+				"sessions", n,
 			)
-			e.move(ctx, sessions, targets)
+			e.move(ctx, placed)
 		}
 	}
-	_, _, last := e.placePage(l, store.Page{Prefix: l.prefix, Limit: 1})
+	_, last := e.placePage(l, store.Page{Prefix: l.prefix, Limit: 1})
 	return last == ""
 }
 
-// placePage returns the sessions on a page that can move to an app now, and their targets. last is the page's last id, or "".
-func (e *evacuator) placePage(l lack, page store.Page) (sessions []store.Summary, targets []*wire.Owner, last string) {
+// evacuees are sessions that can move to an app now.
+type evacuees struct {
+	sessions  []store.Summary // these may be idle
+	targets   []*wire.Owner   // one for each of the sessions
+	migrating []string        // the ids of the sessions that have a migration, which the log does not move as idle
+}
+
+// placePage returns the evacuees on a page. last is the page's last id, or "".
+func (e *evacuator) placePage(l lack, page store.Page) (placed evacuees, last string) {
 	e.d.cfg.View(func(s *store.Reader) {
 		list := s.SessionsOf(l.worker, page)
 		if len(list) == 0 {
@@ -128,30 +135,35 @@ func (e *evacuator) placePage(l lack, page store.Page) (sessions []store.Summary
 		p := newPlacer(s, e.d.cfg.Alive, nil)
 		p.policy = e.d.cfg.Placement
 		for _, sum := range list {
-			if !sum.Valid || sum.Migration != 0 || !s.LacksApp(s.Worker(l.worker), sum.ID) {
+			if !sum.Valid || !s.LacksApp(s.Worker(l.worker), sum.ID) {
 				continue
 			}
-			if to := p.placeElsewhere(&sum, l.worker); s.Worker(to.GetWorker()).HasApp(sum.ID) {
-				sessions, targets = append(sessions, sum), append(targets, to)
+			switch to := p.placeElsewhere(&sum, l.worker); {
+			case !s.Worker(to.GetWorker()).HasApp(sum.ID):
+			case sum.Migration != 0:
+				placed.migrating = append(placed.migrating, sum.ID)
+			default:
+				placed.sessions = append(placed.sessions, sum)
+				placed.targets = append(placed.targets, to)
 			}
 		}
 	})
-	return sessions, targets, last
+	return placed, last
 }
 
 // evacuationBy is the requester in the history of an evacuated session.
 const evacuationBy = "evacuation of a node without the app"
 
 // move moves the idle sessions in one command, and each other session by a migration.
-func (e *evacuator) move(ctx context.Context, sessions []store.Summary, targets []*wire.Owner) {
-	notIdle, err := e.moveIdle(ctx, sessions, targets)
+func (e *evacuator) move(ctx context.Context, placed evacuees) {
+	notIdle, err := e.moveIdle(ctx, placed.sessions, placed.targets)
 	if err != nil {
 		e.d.cfg.Log.Warn("sessions cannot leave a node that has no app for them", "err", err)
 	}
 	var moves sync.WaitGroup
 	defer moves.Wait()
 	slots := make(chan struct{}, evacuationsMax)
-	for _, id := range notIdle {
+	for _, id := range append(notIdle, placed.migrating...) {
 		slots <- struct{}{}
 		moves.Go(func() {
 			defer func() { <-slots }()
@@ -162,6 +174,9 @@ func (e *evacuator) move(ctx context.Context, sessions []store.Summary, targets 
 
 // moveIdle is Director.MoveIdle, for one batch of a worker at a time. The log refuses a batch that another has overtaken.
 func (e *evacuator) moveIdle(ctx context.Context, sessions []store.Summary, targets []*wire.Owner) (notIdle []string, err error) {
+	if len(sessions) == 0 {
+		return nil, nil
+	}
 	turn := e.idleTurnOf(sessions[0].Owner.GetWorker())
 	turn <- struct{}{}
 	defer func() { <-turn }()
@@ -182,14 +197,33 @@ func (e *evacuator) idleTurnOf(worker string) chan struct{} {
 // migrate moves a session, unless its owner has an app again. Nobody is served until then, so the move waits for no
 // client: the source disconnects them, and they attach again (P11).
 func (e *evacuator) migrate(ctx context.Context, session string) {
-	var lacksApp bool
-	e.d.cfg.View(func(s *store.Reader) {
-		sum, _ := s.Session(session)
-		lacksApp = sum.Valid && s.LacksApp(s.Worker(sum.Owner.GetWorker()), session)
-	})
-	if !lacksApp {
-		return
-	}
 	req := migrate.Request{Session: session, Reason: wire.Reason_REASON_PLANNED_MAINTENANCE, By: evacuationBy, Disconnect: true}
-	_, _ = e.d.Migrate(ctx, req) // the director logs a failure, and the next pass retries
+	_, _ = e.d.migrate(ctx, req, (*run).startEvacuation) // the director logs a failure, and the next pass retries
+}
+
+// errEvacuated ends a move that an evacuation replaces.
+var errEvacuated = wire.Errorf(wire.Code_NO_APP, "the session's node has lost its app, so the session is evacuated instead")
+
+// startEvacuation is startMove for an evacuation. Other moves may wait for minutes, so the evacuation does not queue
+// behind them, and replaces another move of its session.
+func (r *run) startEvacuation(m *move) {
+	id := m.req.Session
+	var lacksApp bool
+	r.cfg.View(func(s *store.Reader) {
+		sum, _ := s.Session(id)
+		lacksApp = sum.Valid && s.LacksApp(s.Worker(sum.Owner.GetWorker()), id)
+	})
+	switch other := r.bySession[id]; {
+	case r.ctx.Err() != nil:
+		r.rejectMove(m, errNotLeader())
+	case !lacksApp:
+		r.rejectMove(m, wire.Errorf(wire.Code_RETRY, "session %q needs no evacuation any more", id))
+	case other != nil:
+		// The evacuation starts in the step that ends the other move, so that no drain takes the session in between.
+		other.evacuations = append(other.evacuations, m)
+		r.stepMove(other, migrate.Input{Kind: migrate.InCancel, Err: errEvacuated})
+	default:
+		r.rejectQueuedMove(id, errEvacuated)
+		r.beginMove(m)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/migrate"
 )
 
 func (w *world) reportApps(worker string, prefixes ...string) {
@@ -81,6 +82,89 @@ func TestEvacuationWaitsForNoClient(t *testing.T) {
 			t.Errorf("the basket is on %s", owner)
 		}
 	})
+}
+
+// P11: a move that is under way may wait for minutes, for clients that have lost the node together with the app.
+func TestEvacuationWaitsForNoOtherMove(t *testing.T) {
+	migrateTo := func(session, target string) func(*world, *Director) {
+		return func(w *world, d *Director) {
+			req := request(session, target)
+			req.Deadline = migrate.DeadlineMax
+			w.wg.Go(func() {
+				if _, err := d.Migrate(context.Background(), req); wire.CodeOf(err) != wire.Code_NO_APP {
+					w.t.Errorf("the operator's move has ended with %v", err)
+				}
+			})
+		}
+	}
+	for name, begin := range map[string]func(*world, *Director){
+		"drain": func(w *world, _ *Director) { w.startDrain("n1") },
+		"batch": func(w *world, _ *Director) {
+			w.batchable = func(string) bool { return true }
+			w.set("invite", hang)
+			w.startDrain("n1")
+		},
+		"operator":           migrateTo("cart:0", "n3"),
+		"target without app": migrateTo("cart:0", "n2"),
+		"idle session": func(w *world, d *Director) {
+			w.set("invite", hang)
+			migrateTo("cart:1", "n3")(w, d)
+		},
+		"deferred": func(w *world, d *Director) {
+			w.say = func(_ string, o *wire.MoveOffer) Confirmation {
+				if o.GetReason() == wire.Reason_REASON_ADMIN_REQUEST {
+					return Defer("busy", time.Minute)
+				}
+				return Accept()
+			}
+			migrateTo("cart:0", "n3")(w, d)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := appWorld(t, "n1", "n2", "n3")
+				w.set("warm", hang)
+				d, end := w.director()
+				defer end()
+				begin(w, d)
+				time.Sleep(time.Second)
+				w.reportApps("n1")
+				w.reportApps("n2")
+				time.Sleep(AppGrace + 3*evacuateEvery)
+				w.wantCarts("n3")
+			})
+		})
+	}
+}
+
+// A transfer waits for no client, so the evacuation lets it end. It then moves the session only if the target lacks the app.
+func TestEvacuationFollowsATransfer(t *testing.T) {
+	for want, connected := range map[string][]string{"n2": {"cart:"}, "n3": nil} {
+		synctest.Test(t, func(t *testing.T) {
+			w := appWorld(t, "n1", "n2", "n3")
+			var sends atomic.Int32
+			w.set("send", func(context.Context) error {
+				if sends.Add(1) == 1 {
+					time.Sleep(AppGrace + 4*evacuateEvery)
+				}
+				return nil
+			})
+			d, end := w.director()
+			defer end()
+			w.wg.Go(func() {
+				if _, err := d.Migrate(t.Context(), request("cart:0", "n2")); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(evacuateEvery)
+			w.reportApps("n1")
+			w.reportApps("n2", connected...)
+			time.Sleep(AppGrace + 5*evacuateEvery)
+			if owner := w.row("cart:0").GetOwner().GetWorker(); owner != want {
+				t.Errorf("the session is on %s, want %s", owner, want)
+			}
+		})
+	}
 }
 
 func TestSlowEvacuationDelaysNoOtherType(t *testing.T) {

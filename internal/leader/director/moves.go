@@ -26,6 +26,8 @@ type move struct {
 	holdsSlot bool        // the move occupies a slot of its job for each of its sessions
 	// batch holds the sessions that were planned for a batch. It is nil for a move of req.Session.
 	batch []store.Summary
+	// evacuations holds the evacuations of this move's sessions, which start when it has ended.
+	evacuations []*move
 
 	order   uint64
 	machine *migrate.Move
@@ -91,6 +93,15 @@ func (r *run) startQueuedMoves() {
 		r.queue = slices.Delete(r.queue, 0, 1)
 		delete(r.queued, m.req.Session)
 		r.beginMove(m)
+	}
+}
+
+// rejectQueuedMove fails the queued request for a session, if there is one.
+func (r *run) rejectQueuedMove(session string, err *wire.Error) {
+	if m := r.queued[session]; m != nil {
+		r.queue = slices.DeleteFunc(r.queue, func(other *move) bool { return other == m })
+		delete(r.queued, session)
+		r.rejectMove(m, err)
 	}
 }
 
@@ -256,6 +267,9 @@ func (r *run) removeMove(m *move) {
 		r.refillSoon = true // this may have been the job's last move
 	}
 	close(m.done)
+	for _, next := range m.evacuations {
+		r.startEvacuation(next)
+	}
 }
 
 func (r *run) moveReport(m *move) migrate.Report {
