@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -21,6 +22,26 @@ type testApp struct {
 	onHook func(*handler.Tx) error
 	hooks  handler.Hooks
 	onEnd  func(string, handler.EndReason)
+	// apps describes the connected apps. It is nil until the test calls setApps.
+	apps atomic.Pointer[testApps]
+}
+
+// testApps holds the hooks of the connected apps, and the number of the changes to them.
+type testApps struct {
+	hooks   handler.AppHooks
+	version uint64
+}
+
+// setApps does what an app does that connects or goes away.
+func (a *testApp) setApps(hooks handler.AppHooks) {
+	a.apps.Store(&testApps{hooks, a.Hooks().AppsVersion + 1})
+}
+
+func (a *testApp) AppHooks(string) (hooks handler.AppHooks) {
+	if apps := a.apps.Load(); apps != nil {
+		hooks = apps.hooks
+	}
+	return hooks
 }
 
 func newTestApp() *testApp {
@@ -52,6 +73,9 @@ func (a *testApp) Method(name string) handler.Method { return a.methods[name] }
 func (a *testApp) Hooks() handler.Hooks {
 	h := a.hooks
 	h.Alarm, h.Freeze, h.Resume, h.End = a.onAlarm != nil, a.onFreeze != nil, a.onResume != nil, a.onEnd != nil
+	if apps := a.apps.Load(); apps != nil {
+		h.AppsVersion = apps.version
+	}
 	return h
 }
 

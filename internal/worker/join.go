@@ -18,7 +18,7 @@ import (
 //   - The call of a user without an attachment, as over HTTP, waits at the head of its node's list, and makes the hook due.
 //
 // While the session's app is away, nobody knows whether it has a join hook, so clients attach at once. Their calls still
-// wait for the hook, and a refusal ends their streams.
+// wait for the hook, they are only pending in the room, and a refusal ends their streams.
 
 const (
 	// callerHold is how long the call of a user without an attachment keeps that user a member.
@@ -70,8 +70,19 @@ func (s *session) isJoinPending(tab wire.Tab) bool {
 	return s.rules().hasJoinHook && s.upgrade.refusal(s) == nil && !handler.HasJoined(s.act.RecordedMembers(), tab.MemberID())
 }
 
-// admitIfJoined completes the attach of a client that has waited for its join hook, if that wait is over. s.mu is held.
+// mayBeRefused reports whether a join hook may yet refuse a user. Unlike isJoinPending, it includes a hook that cannot run
+// at present, and the unknown hook of an app that is away. s.mu is held.
+func (s *session) mayBeRefused(tab wire.Tab) bool {
+	hasHook := s.w.app.Hooks().Join || s.w.app.AppHooks(s.id).Takes(handler.FromJoin)
+	return hasHook && !handler.HasJoined(s.act.RecordedMembers(), tab.MemberID())
+}
+
+// admitIfJoined completes the attach of a client that has waited for its join hook, if that wait is over. It also lets
+// the signals of a client pass who can no longer be refused. s.mu is held.
 func (s *session) admitIfJoined(att *attachment) {
+	if att.peer != nil && att.peer.IsPending() && !s.mayBeRefused(att.authenticatedTab()) {
+		att.peer.Admit()
+	}
 	if att.isJoining() && !att.isDisconnected && !s.isJoinPending(att.authenticatedTab()) {
 		att.gate.open()
 		s.joinRoom(att)

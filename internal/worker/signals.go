@@ -40,7 +40,12 @@ func (s *session) joinRoom(att *attachment) {
 	if s.room == nil {
 		s.room = room.New(&s.w.rooms, s.id, s.act.epoch, s.act.label)
 	}
-	att.peer = s.room.Join(att.link, wire.Tab{ID: att.tab, Identity: att.grant.GetIdentity()}, !att.listens)
+	tab := wire.Tab{ID: att.tab, Identity: att.grant.GetIdentity()}
+	if !att.listens && s.mayBeRefused(tab) {
+		att.peer = s.room.JoinPending(att.link, tab)
+		return
+	}
+	att.peer = s.room.Join(att.link, tab, !att.listens)
 }
 
 // detachGrace is how long other clients still see a client's presence after it has detached. So a page that attaches

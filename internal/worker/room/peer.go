@@ -32,6 +32,10 @@ type Peer struct {
 
 	// hasLeft is set by Leave. The room's mutex guards this field and all fields below it.
 	hasLeft bool
+	// isPending is set from Room.JoinPending until Admit. pendingPresence is the latest presence that the client has set
+	// in that time, or nil.
+	isPending       bool
+	pendingPresence *wire.Signal
 	// paidUntil implements the client's rate limit. Each signal moves this time forward by the signal's cost, and
 	// signals wait while it is more than allowanceBurst in the future.
 	paidUntil time.Duration
@@ -40,6 +44,36 @@ type Peer struct {
 	refusedAt time.Duration // when the client was last told of a refusal
 	warnedAt  time.Duration // when the client was last told of an outage
 	receiver  *receiver     // nil until the client wants signals
+}
+
+// IsPending reports whether the client waits for Admit.
+func (p *Peer) IsPending() bool {
+	p.room.mu.Lock()
+	defer p.room.mu.Unlock()
+	return p.isPending
+}
+
+// Admit makes a pending client a member of the room, and publishes its presence. It does nothing for any other client.
+func (p *Peer) Admit() {
+	r := p.room
+	r.mu.Lock()
+	if !p.isPending || p.hasLeft || r.closed {
+		r.mu.Unlock()
+		return
+	}
+	p.isPending = false
+	r.members = append(r.members, p)
+	isFirst := len(r.members) == 1
+	r.roster++
+	r.notifyHost()
+	if p.pendingPresence != nil {
+		p.hold(p.pendingPresence)
+		p.pendingPresence = nil
+	}
+	r.mu.Unlock()
+	if isFirst {
+		r.cfg.Handlers.Occupied(r)
+	}
 }
 
 // Leave removes the client's stream from the room. The client's presence value stays for the duration grace, and is
@@ -53,7 +87,7 @@ func (p *Peer) Leave(grace time.Duration) {
 	}
 	p.hasLeft, p.held = true, nil
 	r.feed.remove(p)
-	if p.isMember {
+	if p.isMember && !p.isPending {
 		r.releasePresence(p, grace)
 		r.members = slices.DeleteFunc(r.members, func(other *Peer) bool { return other == p })
 		r.roster++
@@ -77,6 +111,9 @@ func (p *Peer) Receive(f *wire.Signal) {
 	case err != nil || route == Refused:
 		p.refuse(f.Name, err)
 		return
+	case f.Name != "" && p.isPending:
+		p.refuse(f.Name, nil)
+		return
 	case f.Name != "" && r.routes[f.Name] != route:
 		if r.routes == nil {
 			r.routes = map[string]Route{}
@@ -84,7 +121,12 @@ func (p *Peer) Receive(f *wire.Signal) {
 		r.routes[f.Name] = route
 	}
 	r.cfg.Counts.Received.Add(1)
-	p.hold(&wire.Signal{Name: f.Name, Payload: f.Payload, Tab: p.tab.ID, Identity: p.tab.Identity})
+	s := &wire.Signal{Name: f.Name, Payload: f.Payload, Tab: p.tab.ID, Identity: p.tab.Identity}
+	if p.isPending {
+		p.pendingPresence = s
+		return
+	}
+	p.hold(s)
 }
 
 func (p *Peer) findRoute(f *wire.Signal) (Route, error) {

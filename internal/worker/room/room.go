@@ -121,20 +121,18 @@ func (r *Room) Close() {
 // Join adds a client's stream to the room. If isMember is false, the client only listens, and may not send signals or
 // presence. The caller must call Leave on the result when the client's stream has ended.
 func (r *Room) Join(link Link, tab wire.Tab, isMember bool) *Peer {
-	p := &Peer{room: r, link: link, tab: tab, isMember: isMember}
 	if !isMember {
-		return p
+		return &Peer{room: r, link: link, tab: tab}
 	}
-	r.mu.Lock()
-	r.members = append(r.members, p)
-	isFirst := len(r.members) == 1
-	r.roster++
-	r.notifyHost()
-	r.mu.Unlock()
-	if isFirst {
-		r.cfg.Handlers.Occupied(r)
-	}
+	p := r.JoinPending(link, tab)
+	p.Admit()
 	return p
+}
+
+// JoinPending is Join for a member whom the application has yet to accept. Until Peer.Admit, the client only receives:
+// it is not among the room's members, its signals are dropped, and its latest presence waits.
+func (r *Room) JoinPending(link Link, tab wire.Tab) *Peer {
+	return &Peer{room: r, link: link, tab: tab, isMember: true, isPending: true}
 }
 
 // HasMembers reports whether a member is connected.
