@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // shape describes the members of JSON objects that a Go type is sure to know. A type that encodes itself has the zero
@@ -67,8 +66,11 @@ func orZero(s *shape) *shape {
 // typeInfo says which work the values of a type can do without. It never decides that a value is refused.
 type typeInfo struct {
 	shape *shape
-	// needsCheck is false if each value whose strings are UTF-8 comes back from JSON as it was.
+	// needsCheck is false if each value whose strings are UTF-8, and whose times have ordinary offsets, comes back from JSON
+	// as it was.
 	needsCheck bool
+	// hasOddOffset is nil if the type has no times, or if needsCheck is set.
+	hasOddOffset offsetTest
 	// hasFields is false if decoding cannot skip a member of an object, as with a map of numbers.
 	hasFields bool
 }
@@ -81,6 +83,9 @@ func describeType(t reflect.Type) *typeInfo {
 	}
 	b := shapeBuilder{shapes: map[reflect.Type]*shape{}}
 	b.info.shape = b.build(t)
+	if !b.info.needsCheck {
+		b.info.hasOddOffset = newOffsetTest(t)
+	}
 	typeInfos.Store(t, &b.info)
 	return &b.info
 }
@@ -106,7 +111,7 @@ func (b *shapeBuilder) build(t reflect.Type) *shape {
 	b.outer = append(b.outer, t)
 	defer func() { b.outer = b.outer[:len(b.outer)-1] }()
 	switch kind := t.Kind(); {
-	case t == reflect.TypeFor[time.Time]():
+	case t == timeType:
 	case t == reflect.TypeFor[json.RawMessage]():
 		s.elem = s
 	case kind == reflect.Interface:

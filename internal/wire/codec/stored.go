@@ -33,7 +33,9 @@ func encodeAs(c Codec, v any, t reflect.Type, role, name string) ([]byte, error)
 	if err != nil || c != (JSON{}) || v == nil {
 		return data, err
 	}
-	if !describeType(t).needsCheck && !bytes.Contains(data, replacement) {
+	info := describeType(t)
+	mayChange := info.needsCheck || bytes.Contains(data, replacement) || info.hasOddOffset != nil && info.hasOddOffset(reflect.ValueOf(v))
+	if !mayChange {
 		return data, nil
 	}
 	if p := checkDecoding(data, v, t); p != nil {
@@ -81,6 +83,7 @@ type comparison struct {
 const (
 	notUTF8   = "is not UTF-8: use a []byte"
 	rounded   = "would be rounded, because a number in an interface comes back as a float64: use a field of the number's type, or a string"
+	shifted   = "would come back as another instant, because JSON drops the seconds of its zone's offset: convert it with UTC()"
 	different = "would come back changed: give each field its own name in JSON, and name a field that has MarshalJSON instead of embedding it"
 )
 
@@ -95,6 +98,12 @@ func (c comparison) decodeAndCompare(original reflect.Value, data []byte) *probl
 
 func (c comparison) compare(original, back reflect.Value) *problem {
 	t := original.Type()
+	if t == timeType && original.CanInterface() {
+		if isOtherInstant(original, back) {
+			return &problem{text: shifted}
+		}
+		return nil
+	}
 	if original.CanInterface() && (encodesItself(t) || t == reflect.TypeFor[json.Number]()) && !hasPromotedEncoding(original) {
 		if isSameJSON(marshal(original), marshal(back)) || reflect.DeepEqual(original.Interface(), back.Interface()) {
 			return nil
@@ -198,19 +207,24 @@ func (c comparison) compareFields(original, back reflect.Value) *problem {
 }
 
 func (c comparison) compareMaps(original, back reflect.Value) *problem {
-	values := make(map[string]reflect.Value, back.Len())
+	type entry struct{ key, value reflect.Value }
+	entries := make(map[string]entry, back.Len())
 	for key, value := range back.Seq2() {
-		values[formatKey(key)] = value
+		entries[formatKey(key)] = entry{key, value}
 	}
 	for key, value := range original.Seq2() {
 		name := formatKey(key)
 		if !utf8.ValidString(name) {
 			return &problem{text: "has a key that is not UTF-8: encode the key, for example in hexadecimal"}
 		}
-		if !values[name].IsValid() {
+		e, ok := entries[name]
+		if !ok {
 			return &problem{text: fmt.Sprintf("would lose the key %q: use keys that decode to what they were", name)}
 		}
-		if p := c.compare(value, values[name]); p != nil {
+		if isOtherInstant(key, e.key) {
+			return &problem{text: "has a key that " + shifted}
+		}
+		if p := c.compare(value, e.value); p != nil {
 			return p.under("[%q]", name)
 		}
 	}
@@ -248,7 +262,7 @@ func isLargeInteger(v reflect.Value) bool {
 // hasPromotedEncoding reports whether a struct is encoded as one of its embedded fields alone. That happens to a struct
 // that embeds a time.Time.
 func hasPromotedEncoding(v reflect.Value) bool {
-	if v.Kind() != reflect.Struct || v.NumField() < 2 {
+	if v.Kind() != reflect.Struct {
 		return false
 	}
 	for f, field := range v.Fields() {

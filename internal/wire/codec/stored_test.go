@@ -64,6 +64,9 @@ func (d *defaulted) UnmarshalJSON(data []byte) error {
 
 const large = int64(1234567890123456789)
 
+// historical has an offset with seconds, as the zone of Amsterdam had in 1930.
+var historical = time.Date(1930, 1, 1, 0, 0, 0, 0, time.FixedZone("AMT", 19*60+32))
+
 func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 	type hidden struct{ n int }
 	type left struct{ ID int }
@@ -105,6 +108,12 @@ func TestValuesThatWouldChangeAreRefused(t *testing.T) {
 		{store(writeOnly(1)), "could not be read again"},
 		{store(stamped{time.Now(), "x"}), "Note would come back changed"},
 		{store(twice{left{1}, right{2}}), "left.ID would come back changed"},
+		{store(historical), "it would come back as another instant"},
+		{store([]struct{ At *time.Time }{{}, {&historical}}), "[1].At would come back as another instant"},
+		{store(map[string]time.Time{"at": historical}), `["at"] would come back as another instant`},
+		{store(map[string]any{"at": historical}), `["at"] would come back as another instant`},
+		{store(map[time.Time]int{historical: 1}), "has a key that would come back as another instant"},
+		{store(struct{ time.Time }{historical}), "Time would come back as another instant"},
 	} {
 		if wire.CodeOf(c.err) != wire.Code_BAD_PAYLOAD || !strings.Contains(c.err.Error(), c.want) {
 			t.Errorf("case %d: got %v, want %q", i, c.err, c.want)
@@ -142,9 +151,13 @@ func TestValuesThatComeBackAreStored(t *testing.T) {
 	type quoted struct {
 		ID int64 `json:"id,string"`
 	}
+	type omitted struct {
+		At time.Time `json:",omitzero"`
+	}
 	for _, v.Any = range []any{
 		nil, 7, int64(1 << 53), 1e300, float64(large), float32(0.1), "\ufffd", `\ufffd`, []byte{0xff}, time.Now(), inner{2},
 		(*inner)(nil), []string(nil), struct{}{}, json.Number("1.50"), json.RawMessage(`{"b":1.0,"a":2}`), quoted{large},
+		historical.UTC(), struct{ time.Time }{time.Now()}, omitted{time.Time{}.In(historical.Location())},
 		map[string]any{"a": []any{1, nil, map[int]bool{1: true}}},
 	} {
 		if err := store(v); err != nil {
@@ -159,5 +172,16 @@ func TestOrdinaryValuesAreNotDecoded(t *testing.T) {
 	allocations := testing.AllocsPerRun(100, func() { _, _ = overwrite(stored, v) })
 	if allocations > 20 {
 		t.Errorf("a write takes %v allocations", allocations)
+	}
+}
+
+func TestOrdinaryTimesAreNotDecoded(t *testing.T) {
+	v := make([]struct{ At time.Time }, 100)
+	for i := range v {
+		v[i].At = time.Now().In(time.FixedZone("IST", 330*60))
+	}
+	plain := testing.AllocsPerRun(10, func() { _, _ = json.Marshal(v) })
+	if checked := testing.AllocsPerRun(10, func() { _ = store(v) }); checked > plain+20 {
+		t.Errorf("a write takes %v allocations, and its encoding %v", checked, plain)
 	}
 }
