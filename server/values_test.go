@@ -222,3 +222,88 @@ func TestResultThatDoesNotDecodeIsKept(t *testing.T) {
 		}
 	})
 }
+
+// TestRenamedFieldOfInputIsRefused: a task that is retried gets bad_payload from the build with the renamed field. A
+// workflow is held instead, and the first build continues it.
+func TestRenamedFieldOfInputIsRefused(t *testing.T) {
+	type older struct{ ID string }
+	type newer struct{ Ref string }
+	for name, want := range map[string]baton.Code{"task": baton.CodeBadPayload, "workflow": baton.CodeOK} {
+		t.Run(name, func(t *testing.T) {
+			var isRenamed atomic.Bool
+			ended := make(chan error, 1)
+			done := func(_ *server.Tx, _ int, err error) error {
+				ended <- err
+				return nil
+			}
+			newMux := func() *server.Mux {
+				mux := server.NewMux()
+				if isRenamed.Load() {
+					server.Task(mux, "pay", func(_ *server.TaskCtx, in newer) (int, error) {
+						t.Errorf("the task runs with the input %v", in)
+						return 0, nil
+					}, done)
+					return mux
+				}
+				task := server.Task(mux, "pay", func(t *server.TaskCtx, _ older) (int, error) {
+					if name == "task" {
+						return 0, errors.New("try again")
+					}
+					return 0, server.Sleep(t, "pause", time.Hour)
+				}, done, server.TaskBackoff(5*time.Minute))
+				mux.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, older{"r"}) })
+				return mux
+			}
+			batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+				if _, err := c.Open("ada", baton.OpenOptions{ID: "s"}).Call(t.Context(), "start", nil); err != nil {
+					t.Fatal(err)
+				}
+				c.Advance(time.Second)
+				for _, renamed := range []bool{true, false} {
+					isRenamed.Store(renamed)
+					for range 3 {
+						c.CrashOwner("s")
+					}
+					c.Advance(time.Hour)
+				}
+				if len(ended) == 0 {
+					t.Fatal("the task has not ended")
+				}
+				if err := <-ended; baton.CodeOf(err) != want {
+					t.Errorf("the task has ended with %v, want %v", err, want)
+				}
+			})
+		})
+	}
+}
+
+// TestRenamedFieldOfResultIsKept: the result handler fails until a deploy, which also renames a field of the result.
+func TestRenamedFieldOfResultIsKept(t *testing.T) {
+	type older struct{ ID string }
+	type newer struct{ Ref string }
+	var isRenamed atomic.Bool
+	newMux := func() *server.Mux {
+		mux := server.NewMux()
+		if isRenamed.Load() {
+			addPayment(mux, "step", newer{"r"}, func(r newer, err error) { t.Errorf("the task has ended with %v, %v", r, err) })
+			return mux
+		}
+		run := func(*server.TaskCtx, int) (older, error) { return older{"r"}, nil }
+		task := server.Task(mux, "pay", run, func(*server.Tx, older, error) error { return errors.New("a bug") })
+		mux.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, 0) })
+		return mux
+	}
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		if _, err := c.Open("ada", baton.OpenOptions{ID: "s"}).Call(t.Context(), "start", nil); err != nil {
+			t.Fatal(err)
+		}
+		c.Advance(time.Hour)
+		isRenamed.Store(true)
+		for range 3 {
+			c.CrashOwner("s")
+		}
+		if err := c.RetryFailures("s"); err == nil || c.KeptFailures("s") != 1 {
+			t.Errorf("the retry has returned %v, and %d failures are kept", err, c.KeptFailures("s"))
+		}
+	})
+}
