@@ -49,7 +49,12 @@ type savedRevocation struct {
 }
 
 // savedTime is the moment at which one file of a backup was written.
-type savedTime state.SnapshotTime
+type savedTime struct {
+	state.SnapshotTime
+	// pausedUS is the jump of log time after the restore of the file's cluster, which does not count for waits. It is 0 if
+	// there was no such jump.
+	pausedUS uint64
+}
 
 // logTimeAt returns the log time that the file's cluster would have at a later moment.
 func (t *savedTime) logTimeAt(now time.Time) uint64 {
@@ -88,9 +93,7 @@ func ReadReplaced(tag []byte, replay func(watch func(*fsm.FSM)) error) (*Extract
 	return collect(func(string) bool { return true }, func(c *collector) error {
 		readReplaced := func(r *state.Reader, end *wire.EndRestore) {
 			if bytes.HasPrefix(end.GetNonce(), tag) {
-				c.beginFile(int(r.Cells().ID()))
-				*c.saved = savedTime(r.ScanSession(end.GetSession(), c))
-				c.endSession()
+				c.readSession(r, end.GetSession())
 			}
 		}
 		return replay(func(empty *fsm.FSM) { empty.Store().BeforeRestore = readReplaced })
@@ -220,12 +223,20 @@ func (c *collector) readFile(file backup.Info, r io.Reader) error {
 	c.beginFile(len(c.files))
 	c.files = append(c.files, file)
 	err := fsm.ReadRecords(r, func(next func() (*wire.SnapshotRecord, error)) error {
-		at, err := state.ScanSessions(next, c)
-		*c.saved = savedTime(at)
+		clock := clockFinder{source: next}
+		at, err := state.ScanSessions(clock.next, c)
+		*c.saved = savedTime{at, jumpAfterRestoreUS(clock.found)}
 		return err
 	})
 	c.endSession()
 	return cmp.Or(err, c.err)
+}
+
+// readSession collects one session from the state of a cell.
+func (c *collector) readSession(r *state.Reader, id string) {
+	c.beginFile(int(r.Cells().ID()))
+	*c.saved = savedTime{r.ScanSession(id, c), jumpAfterRestoreUS(r.WallClock())}
+	c.endSession()
 }
 
 func (c *collector) Session(s *state.Session, departed bool) bool {

@@ -13,40 +13,34 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// backUp returns the backup of a cluster whose log began at a time, and whose session "s" has the content of pages.
-func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
-	s, id := store.New(), []byte("id")
-	apply := func(c *wire.Command) *wire.Result {
-		res, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: 1, Commands: []*wire.Command{c}})
-		if res[0].Code != wire.Code_OK {
-			t.Fatalf("%.200v: %v", c, res[0].Code)
-		}
-		return res[0]
+func apply(t *testing.T, s *store.Store, c *wire.Command) *wire.Result {
+	res, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: 1, Commands: []*wire.Command{c}})
+	if res[0].Code != wire.Code_OK {
+		t.Fatalf("%.200v: %v", c, res[0].Code)
 	}
-	apply(
-		&wire.Command{
-			Kind: &wire.Command_InitCluster{
-				InitCluster: &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: wire.OldestLevel},
-			},
-		},
-	)
-	apply(&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: began.UnixMicro()}}})
+	return res[0]
+}
+
+// fill makes an empty store that of a cluster whose log began at a time, and whose session "s" has the content of pages.
+func fill(t *testing.T, s *store.Store, level uint32, began time.Time, pages []*wire.RestorePage) {
+	id := []byte("id")
+	init := &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: level}
+	apply(t, s, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: init}})
+	apply(t, s, &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: began.UnixMicro()}}})
 	begin := &wire.BeginRestore{Session: "s", Nonce: id, SecretHash: id, TtlUs: wire.TTLNeverUS}
-	n := apply(&wire.Command{Kind: &wire.Command_BeginRestore{BeginRestore: begin}}).Current
+	n := apply(t, s, &wire.Command{Kind: &wire.Command_BeginRestore{BeginRestore: begin}}).Current
 	for i, page := range pages {
-		apply(
-			&wire.Command{
-				Kind: &wire.Command_StageRestore{
-					StageRestore: &wire.StageRestore{Session: "s", Nonce: id, Restore: n, Number: uint64(i), Page: page},
-				},
-			},
-		)
+		stage := &wire.StageRestore{Session: "s", Nonce: id, Restore: n, Number: uint64(i), Page: page}
+		apply(t, s, &wire.Command{Kind: &wire.Command_StageRestore{StageRestore: stage}})
 	}
-	apply(
-		&wire.Command{
-			Kind: &wire.Command_EndRestore{EndRestore: &wire.EndRestore{Session: "s", Nonce: id, Restore: n, Pages: uint64(len(pages))}},
-		},
-	)
+	end := &wire.EndRestore{Session: "s", Nonce: id, Restore: n, Pages: uint64(len(pages))}
+	apply(t, s, &wire.Command{Kind: &wire.Command_EndRestore{EndRestore: end}})
+}
+
+// backUp returns the backup of a cluster as fill makes it.
+func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
+	s := store.New()
+	fill(t, s, wire.OldestLevel, began, pages)
 	var file bytes.Buffer
 	rig.Must(t, fsm.WriteSnapshot(&file, s.Snapshot()))
 	return file.Bytes()

@@ -217,7 +217,7 @@ func convertTimer(t *wire.TimerChange, saved *savedTime, now time.Time) {
 	}
 	t.AfterUs = min(saved.until(t.DueUs, now), uint64(wire.AlarmDelayMax.Microseconds()))
 	if t.State.GetWaiting() != "" {
-		t.AfterUs = t.DueUs - min(t.DueUs, saved.LogUS)
+		t.AfterUs = timeLeftOfWait(t, saved)
 	}
 	t.DueUs = 0
 	if t.State != nil {

@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // TestRestoredAlarmKeepsItsTimeAndKey: each alarm was due 10 s after the backup.
 func TestRestoredAlarmKeepsItsTimeAndKey(t *testing.T) {
 	const second, cause = 1_000_000, 70
 	savedAt := time.Unix(1_000, 0)
-	saved := &savedTime{LogUS: 5 * second, UnixUS: savedAt.UnixMicro()}
+	saved := &savedTime{SnapshotTime: state.SnapshotTime{LogUS: 5 * second, UnixUS: savedAt.UnixMicro()}}
 	for name, c := range map[string]struct {
 		everyUS              uint64
 		later                time.Duration
@@ -32,7 +33,7 @@ func TestRestoredAlarmKeepsItsTimeAndKey(t *testing.T) {
 
 func TestWaitHasTheTimeThatItHadLeft(t *testing.T) {
 	savedAt := time.Unix(1_800_000_000, 0)
-	saved := &savedTime{LogUS: 5e6, UnixUS: savedAt.UnixMicro()}
+	saved := &savedTime{SnapshotTime: state.SnapshotTime{LogUS: 5e6, UnixUS: savedAt.UnixMicro()}}
 	timer := &wire.TimerChange{DueUs: 15e6, State: &wire.TimerState{Waiting: wire.WaitPrefix + "approval"}}
 	convertTimer(timer, saved, savedAt.Add(time.Hour))
 	if timer.AfterUs != 10e6 || timer.DueUs != 0 {
