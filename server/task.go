@@ -38,10 +38,7 @@ type TypedTask[In any] struct {
 // done is a handler that gets run's result, or the last attempt's error, with the code and text but
 // not the type. It takes effect exactly once, unless the task is cancelled. If done fails, it is
 // retried and then reported like an alarm; see [Mux.OnAlarm]. The same happens, without a call of done, if the result does
-// not decode to an Out, or has a field that is not empty and that Out does not declare.
-//
-// run is not called with an input that an In cannot hold in that sense. The task fails with [baton.CodeBadPayload], or is
-// held if it has reached a step or a wait.
+// not decode to an Out.
 //
 // name has 1 to 64 letters, digits, and any of "_.-". Task panics if the name or an option is invalid.
 func Task[In, Out any](
@@ -58,7 +55,7 @@ func Task[In, Out any](
 		o.apply(def)
 	}
 	def.run = func(t *TaskCtx, input []byte) ([]byte, error) {
-		in, err := codec.DecodeAll[In](def.codec, input, "input", name)
+		in, err := codec.Decode[In](def.codec, input, "input", name)
 		if err != nil {
 			return nil, Permanent(err)
 		}
@@ -73,7 +70,7 @@ func Task[In, Out any](
 		if err != nil {
 			return done(tx, *new(Out), err)
 		}
-		out, err := codec.DecodeAll[Out](def.codec, result, "result", name)
+		out, err := codec.Decode[Out](def.codec, result, "result", name)
 		if err != nil {
 			return err // the task has succeeded, and another build can read its result
 		}
