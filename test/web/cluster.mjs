@@ -8,12 +8,17 @@ import { join } from 'node:path'
 
 const bin = process.env.BATON_BIN ?? new URL('../../bin/baton', import.meta.url).pathname
 
+/** A port looks free until its node has started, and while that node restarts, so freePort returns none twice. */
+const triedPorts = new Set()
+
 /** Finds a port that is free for UDP and TCP, below those that outgoing connections get: one could take the port of a node that restarts. */
 export async function freePort() {
   for (;;) {
+    const port = 10000 + Math.floor(Math.random() * 20000)
+    if (triedPorts.has(port)) continue
+    triedPorts.add(port)
     const tcp = createServer(),
-      udp = createSocket('udp4'),
-      port = 10000 + Math.floor(Math.random() * 20000)
+      udp = createSocket('udp4')
     try {
       await new Promise((ok, no) => tcp.once('error', no).listen(port, '127.0.0.1', ok))
       await new Promise((ok, no) => udp.once('error', no).bind(port, '127.0.0.1', ok))
@@ -49,7 +54,12 @@ export class Cluster {
     await c.baton('pki', 'init', c.pki)
     for (const n of c.nodes) await c.baton('pki', 'issue', c.pki, '--name', n.name, '--host', '127.0.0.1')
     for (const n of c.nodes) c.run(n)
-    await c.healthy()
+    try {
+      await c.healthy()
+    } catch (error) {
+      await c.stop(true) // nodes that run would keep this process alive
+      throw error
+    }
     return c
   }
 
