@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -74,12 +75,7 @@ func (g *Group) NeedsElection(ended string) bool {
 func (g *Group) electionRank(ended string) (before int) {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Heartbeat/electionStepDivisor)
 	defer cancel()
-	var others []Server
-	for _, s := range g.Servers() {
-		if s.Voter && s.ID != g.cfg.ID && s.ID != ended && !g.SeemsDead(s.ID) {
-			others = append(others, s)
-		}
-	}
+	others := g.rivals(ended)
 	// The leader's entries may still arrive. Each voter reads its own last index
 	// before it requests the others', so that two voters never both consider
 	// their own log the longer.
@@ -99,6 +95,28 @@ func (g *Group) electionRank(ended string) (before int) {
 		}
 	}
 	return before
+}
+
+// rivals returns the voters with which this node compares its log before it stands to replace the lost leader with the
+// given id. Voters that gossip considers dead are left out, so that the election does not wait for them, but only if
+// the rest are a majority. Otherwise this node can win only if gossip is wrong, as it may be about a voter that has
+// just returned, and that voter denies its vote to a shorter log.
+func (g *Group) rivals(ended string) []Server {
+	voters := slices.DeleteFunc(g.Servers(), func(s Server) bool { return !s.Voter })
+	var others, alive []Server
+	for _, s := range voters {
+		if s.ID == g.cfg.ID || s.ID == ended {
+			continue
+		}
+		others = append(others, s)
+		if !g.SeemsDead(s.ID) {
+			alive = append(alive, s)
+		}
+	}
+	if 1+len(alive) > len(voters)/2 {
+		return alive
+	}
+	return others
 }
 
 // startElection starts an election with this node as candidate.
