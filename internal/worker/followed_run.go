@@ -199,7 +199,7 @@ func (f *followedQuery) runHandler(rd *read) *wire.FollowedReply {
 		s.requestUpgrade()
 		return nil
 	}
-	if rd.state.failure() != nil || f.ctx.Err() != nil {
+	if rd.interruption(err) != nil || f.ctx.Err() != nil {
 		return nil
 	}
 	reply := &wire.FollowedReply{Id: f.req.GetId()}

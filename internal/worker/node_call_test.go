@@ -4,8 +4,10 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -130,6 +132,23 @@ func TestNodeQueryOfFencedOwner(t *testing.T) {
 		)
 		marker.Apply().Answer()
 	}
+	wantOutcomes(t, <-done, wire.Code_RETRY)
+}
+
+// TestNodeQueryAtStoppingOwner: the cancellation of a handler's context by a stop is not the query's result.
+func TestNodeQueryAtStoppingOwner(t *testing.T) {
+	w := newWorld(t, "a")
+	w.mux.HandleRead("wait", func(v *handler.View, _ []byte) ([]byte, error) {
+		w.running <- struct{}{}
+		<-v.Context().Done()
+		return nil, v.Context().Err()
+	})
+	w.open("a", "s", false)
+	owner := w.workers["a"]
+	owner.cfg.Lease = func(uint64) (time.Duration, bool) { return time.Minute, true }
+	done := w.sendFromNode("a", "a", &wire.CallReq{Query: &wire.NodeCall{Seq: 9, Method: "wait"}})
+	<-w.running
+	owner.Close()
 	wantOutcomes(t, <-done, wire.Code_RETRY)
 }
 

@@ -185,8 +185,8 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 	reply.Payload, reply.Code, reply.Message = rd.outcome(payload, err)
 	rd.recordRun(q.w.cfg.Clock.Now()-began, reply.Payload, reply.Code)
 	q.req.caller.markHandlerReturned(0)
-	if err := rd.state.failure(); err != nil {
-		return nil, err
+	if why := rd.interruption(err); why != nil {
+		return nil, why
 	}
 	last := rd.lastPush
 	return &wire.CallResp{

@@ -186,7 +186,7 @@ func (rd *read) runAndRespond() {
 	began := clock.Now()
 	payload, err := rd.runHandler()
 	rd.req.caller.markHandlerReturned(0)
-	if rd.state.failure() != nil {
+	if rd.interruption(err) != nil {
 		rd.askToRetry(errRetry)
 		return
 	}
@@ -208,6 +208,16 @@ func (rd *read) runAndRespond() {
 }
 
 var errRetry = wire.Errorf(wire.Code_RETRY, "retry")
+
+// interruption returns a retryable error if the query's run has no outcome, and otherwise nil. Its argument is the
+// handler's error. A run has no outcome if its state could not be read, or if it has failed while the worker stopped,
+// which cancels the handler's context.
+func (rd *read) interruption(handlerErr error) error {
+	if handlerErr != nil && rd.run.w.ctx.Err() != nil {
+		return errRetry
+	}
+	return rd.state.failure()
+}
 
 // askToRetry ends a query without a result, and sends its client the given retryable error. The session's mutex is not
 // held.
