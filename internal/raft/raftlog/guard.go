@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/measure/histogram"
@@ -120,14 +121,14 @@ func (g *Guard) SlowWriteFraction() float64 { return g.slow.slowFraction(g.Clock
 // SyncTimes returns the latency distribution of all synced writes.
 func (g *Guard) SyncTimes() histogram.Durations { return g.fsync.Load() }
 
-// runRead runs one read of the log. Any error but ErrLogNotFound fails the node,
-// because raft would retry forever.
+// runRead runs one read of the log. An error fails the node, because raft would retry forever. A missing entry is no
+// damage, and neither is a closed log, which a late request may read while the node stops.
 func (g *Guard) runRead(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic in read: %v\n%s", p, debug.Stack())
 		}
-		if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
+		if err != nil && !errors.Is(err, raft.ErrLogNotFound) && !errors.Is(err, wal.ErrClosed) {
 			g.Fail(DamagedFileError(g.Dir, fmt.Errorf("the raft log cannot be read: %w", err)))
 		}
 	}()

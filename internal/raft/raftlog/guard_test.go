@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // manualClock fires timers when the test says so.
@@ -84,6 +85,16 @@ func TestGuardReportsUnreadableEntries(t *testing.T) {
 		if err := g.runRead(read); err == nil || wire.CodeOf(reported) != wire.Code_INTERNAL {
 			t.Errorf("%v %v", err, reported)
 		}
+	}
+}
+
+// A node whose start ends with a report of damage sets its files aside.
+func TestReadOfClosedLogIsNoDamage(t *testing.T) {
+	store := mustWAL(t, filled(t, 3, true))
+	rig.Must(t, store.Close())
+	g := &Guard{Clock: env.OSClock{}, Limit: time.Hour, Fail: func(err error) { t.Errorf("the node fails: %v", err) }}
+	if err := g.runRead(func() error { return store.GetLog(1, new(raft.Log)) }); err == nil {
+		t.Error("the closed log has returned an entry")
 	}
 }
 
