@@ -46,7 +46,7 @@ type Peer struct {
 	receiver  *receiver     // nil until the client wants signals
 }
 
-// IsPending reports whether the client waits for Admit.
+// IsPending reports whether the application has yet to accept the client. Until then, its signals are dropped.
 func (p *Peer) IsPending() bool {
 	p.room.mu.Lock()
 	defer p.room.mu.Unlock()
