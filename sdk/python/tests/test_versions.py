@@ -105,6 +105,7 @@ def test_nodes_migrate_once_and_keep_the_session_from_the_older_app(cluster):
         with deploy(0), pytest.raises(baton.BatonError) as raised:
             session.call("add", 1, timeout=3)
         assert raised.value.code == "no_app"
+        session.destroy()  # a session without an app would keep the shared cluster unhealthy
 
 
 async def test_only_migrate_may_shorten_a_ttl():
