@@ -106,3 +106,21 @@ func TestSignalsWaitForTheJoinHookOfAnAppThatIsAway(t *testing.T) {
 		}))
 	}
 }
+
+// The end of an app's token does not change the version of the apps.
+func TestPendingClientIsAdmittedWhenNoAppCanReturn(t *testing.T) {
+	inBubble(func(t *testing.T) {
+		w := newWorldWith(t, func(a *testApp) { a.setApps(handler.AppHooks{Away: true}) }, "a")
+		w.workers["a"].rooms.Handlers = &signalLog{}
+		w.open("a", "room", true)
+		w.clock.run(2 * time.Second)
+		if rooms := w.workers["a"].OccupiedRooms(); len(rooms) != 0 {
+			t.Fatal("the client was admitted while the app was away")
+		}
+		w.mux.apps.Store(&testApps{version: w.mux.Hooks().AppsVersion})
+		w.clock.run(appAwayPoll)
+		if rooms := w.workers["a"].OccupiedRooms(); len(rooms) != 1 {
+			t.Fatal("the client was not admitted")
+		}
+	})(t)
+}

@@ -51,6 +51,10 @@ func (w *world) mustCallFromNode(worker, session string, calls ...*wire.NodeCall
 
 // sendFromNode serves a request of the node from in the background.
 func (w *world) sendFromNode(from, owner string, req *wire.CallReq) <-chan *wire.CallResp {
+	return w.sendFromNodeUntil(w.t.Context(), from, owner, req)
+}
+
+func (w *world) sendFromNodeUntil(ctx context.Context, from, owner string, req *wire.CallReq) <-chan *wire.CallResp {
 	done := make(chan *wire.CallResp, 1)
 	w.learnOwner(owner, "s")
 	req.Session, req.Incarnation = "s", w.workers[from].Incarnation()
@@ -58,7 +62,7 @@ func (w *world) sendFromNode(from, owner string, req *wire.CallReq) <-chan *wire
 		req.FirstEpoch, req.Recovery = w.row("s").GetFirstEpoch(), w.row("s").GetRecovery()
 	}
 	go func() {
-		resp, err := w.workers[owner].Backend().Serve(w.t.Context(), from, req)
+		resp, err := w.workers[owner].Backend().Serve(ctx, from, req)
 		if err != nil {
 			resp = &wire.CallResp{Refusal: &wire.Reply{Code: wire.CodeOf(err)}}
 		}
@@ -135,21 +139,32 @@ func TestNodeQueryOfFencedOwner(t *testing.T) {
 	wantOutcomes(t, <-done, wire.Code_RETRY)
 }
 
-// TestNodeQueryAtStoppingOwner: the cancellation of a handler's context by a stop is not the query's result.
+// TestNodeQueryAtStoppingOwner: the cancellation of a handler's context by a stop is not the query's result. A node that
+// stops first cancels its own requests, and then closes its worker.
 func TestNodeQueryAtStoppingOwner(t *testing.T) {
-	w := newWorld(t, "a")
-	w.mux.HandleRead("wait", func(v *handler.View, _ []byte) ([]byte, error) {
-		w.running <- struct{}{}
-		<-v.Context().Done()
-		return nil, v.Context().Err()
-	})
-	w.open("a", "s", false)
-	owner := w.workers["a"]
-	owner.cfg.Lease = func(uint64) (time.Duration, bool) { return time.Minute, true }
-	done := w.sendFromNode("a", "a", &wire.CallReq{Query: &wire.NodeCall{Seq: 9, Method: "wait"}})
-	<-w.running
-	owner.Close()
-	wantOutcomes(t, <-done, wire.Code_RETRY)
+	for _, stops := range []string{"caller", "worker"} {
+		t.Run(stops, func(t *testing.T) {
+			w := newWorld(t, "a")
+			w.mux.HandleRead("wait", func(v *handler.View, _ []byte) ([]byte, error) {
+				w.running <- struct{}{}
+				<-v.Context().Done()
+				return nil, v.Context().Err()
+			})
+			w.open("a", "s", false)
+			owner := w.workers["a"]
+			owner.cfg.Lease = func(uint64) (time.Duration, bool) { return time.Minute, true }
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			done := w.sendFromNodeUntil(ctx, "a", "a", &wire.CallReq{Query: &wire.NodeCall{Seq: 9, Method: "wait"}})
+			<-w.running
+			if stops == "caller" {
+				cancel()
+			} else {
+				owner.Close()
+			}
+			wantOutcomes(t, <-done, wire.Code_RETRY)
+		})
+	}
 }
 
 // TestNodeQueryOfInactiveSession: the query waits for the local state machine, and activates nothing.

@@ -133,7 +133,7 @@ func (src presenceSource) offer(b *batch) {
 		return
 	}
 	if apps.Away { // the app's return changes the version, but the end of its token does not
-		if p.changed = len(b.act.members) > 0; p.changed {
+		if p.changed = len(b.act.members)+len(attached) > 0; p.changed {
 			s.wakeAfter(appAwayPoll)
 		}
 		return
