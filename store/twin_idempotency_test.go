@@ -5,7 +5,7 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-func twinRecordBytes(r *wire.Reply) uint64 { return uint64(len(r.Message) + len(r.Payload) + 128) }
+func twinRecordBytes(r *wire.Reply) uint64 { return uint64(len(r.GetMessage()) + len(r.GetPayload()) + 128) }
 
 // repeatOf returns the result of a Write whose key has a record, or nil. Random Writes never fill a share.
 func (w *twin) repeatOf(r *wire.SessionRow, k *wire.KeyedCall) *wire.Result {
@@ -41,6 +41,7 @@ func (w *twin) bindClose(c *wire.BindClose) *wire.Result {
 		w.remember(
 			&wire.SessionRow{Id: c.Session, FirstEpoch: c.FirstEpoch},
 			&wire.Write{Origin: fromNode(&wire.NodeOrigin{Record: c.Key}), Reply: &wire.Reply{}},
+			false,
 		)
 		w.account()
 	}
@@ -50,7 +51,7 @@ func (w *twin) bindClose(c *wire.BindClose) *wire.Result {
 func (w *twin) entryTime() uint64 { return w.cluster.TimeUs - w.jumped() }
 
 // remember adds an accepted Write's record and pushes, and renews the TTL.
-func (w *twin) remember(r *wire.SessionRow, c *wire.Write) {
+func (w *twin) remember(r *wire.SessionRow, c *wire.Write, overdraft bool) {
 	if k := c.GetNode().GetRecord(); k != nil {
 		w.records = append(w.records, &state.Record{
 			Session:    r.Id,
@@ -64,6 +65,7 @@ func (w *twin) remember(r *wire.SessionRow, c *wire.Write) {
 			Code:       c.Reply.Code,
 			Message:    c.Reply.Message,
 			Payload:    c.Reply.Payload,
+			Overdraft:  overdraft,
 		})
 	}
 	if c.GetNode().GetRenew() && r.ExpiresUs != 0 {

@@ -807,13 +807,16 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if why != wire.Code_OK {
 		return code(why)
 	}
-	deletes := onlyDeletesItems && (len(c.Changes)+len(c.Collections) > 0 || c.Close || c.Listing != nil) &&
-		len(c.Pushes)+len(c.Timers)+len(c.Sends)+len(c.Listing.GetTags()) == 0
+	deletes := onlyDeletesItems && (len(c.Changes)+len(c.Collections)+len(c.Timers) > 0 || c.Listing != nil) &&
+		len(c.Pushes)+len(c.Sends)+len(c.Listing.GetTags()) == 0
+	for _, a := range c.Timers {
+		deletes = deletes && a.Cancel
+	}
 	if c.Listing != nil {
 		twinSetListing(r, c.Listing)
 	} else if ran != nil && len(c.Timers) == 1 && len(c.Changes)+len(c.Collections)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
 		a := c.Timers[0]
-		deletes = proto.Equal(a.Id, ran.Id) && a.KeepPayload && a.Attempt == nil
+		deletes = deletes || proto.Equal(a.Id, ran.Id) && a.KeepPayload && a.Attempt == nil
 	}
 	for _, ch := range c.Changes {
 		deletes = deletes && ch.Delete
@@ -823,6 +826,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 			keys[ch.Key] = ch.Value
 		}
 	}
+	deletes = deletes || c.Close && len(c.Sends) == 0
 	r.State = nil
 	for _, k := range slices.Sorted(maps.Keys(keys)) {
 		r.State = append(r.State, &wire.Change{Key: k, Value: keys[k]})
@@ -862,10 +866,17 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	case len((*twinRow)(r).window(client).GetReplies()) > wire.RepliesMax && replies:
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
+	overdraft := false
 	if why := w.checkSpace(r, c, oldUsed, deletes); why != wire.Code_OK {
-		r.Outbox = r.Outbox[len(r.Outbox)-len(c.Pushes):]
+		outbox := r.Outbox
+		r.Outbox = outbox[len(outbox)-len(c.Pushes):]
 		if len(receivers(r)) > 0 || w.checkSpace(r, c, oldUsed, deletes) != wire.Code_OK {
-			return undo(why)
+			// A small record of a deletion may exceed the budgets. Random Writes never fill a share with such records.
+			overdraft = why == wire.Code_BUDGET_EXCEEDED && deletes && twinRecordBytes(c.Reply) <= wire.OverdraftRecordBytesMax
+			if !overdraft {
+				return undo(why)
+			}
+			r.Outbox = outbox
 		}
 	}
 	if first {
@@ -874,7 +885,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	maps.Copy(w.items, items)
 	w.changeMembers(r, c)
 	w.exchange(r, old, c)
-	w.remember(r, c)
+	w.remember(r, c, overdraft)
 	res := &wire.Result{Reply: c.Reply, Digest: c.Digest}
 	if len(c.Timers) > 0 {
 		res.TimeUs = w.cluster.TimeUs
@@ -894,6 +905,12 @@ func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, de
 	}
 	warm := used - w.cluster.ColdBytes
 	over := used > old.BytesUsed && used > w.cluster.DiskBudget || warm > old.BytesUsed-old.ColdBytes && warm > w.cluster.ByteBudget
+	if c.GetHook().GetUpgrade() { // it may exceed the budgets by 4 KiB, and has no quota
+		if over && used > old.BytesUsed+4096 {
+			return wire.Code_BUDGET_EXCEEDED
+		}
+		return wire.Code_OK
+	}
 	if over && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
