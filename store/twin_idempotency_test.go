@@ -5,7 +5,9 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-func twinRecordBytes(r *wire.Reply) uint64 { return uint64(len(r.GetMessage()) + len(r.GetPayload()) + 128) }
+func twinRecordBytes(r *wire.Reply) uint64 {
+	return uint64(len(r.GetMessage()) + len(r.GetPayload()) + 128)
+}
 
 // repeatOf returns the result of a Write whose key has a record, or nil. Random Writes never fill a share.
 func (w *twin) repeatOf(r *wire.SessionRow, k *wire.KeyedCall) *wire.Result {
