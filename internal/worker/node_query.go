@@ -185,7 +185,7 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 	reply.Payload, reply.Code, reply.Message = rd.outcome(payload, err)
 	rd.recordRun(q.w.cfg.Clock.Now()-began, reply.Payload, reply.Code)
 	if q.req.caller.markHandlerReturned(0) == errGaveUp && err != nil {
-		return nil, errRetry // the error may only be the end of the handler's context, as when the caller's node stops
+		return nil, errRetry // the handler may have failed only because its context was cancelled, as when a node stops
 	}
 	if why := rd.interruption(err); why != nil {
 		return nil, why

@@ -218,8 +218,8 @@ func (d *Director) Migrate(ctx context.Context, req migrate.Request) (migrate.Re
 	return d.migrate(ctx, req, (*run).startMove)
 }
 
-// migrate implements Migrate and evacuations, which differ only in how their move starts. It calls start in the
-// director's loop, and start must begin, queue or reject the move.
+// migrate implements Migrate and evacuations, which differ only in how their move starts. The callback start runs in
+// the director's loop. It must begin the move, queue it or reject it.
 func (d *Director) migrate(ctx context.Context, req migrate.Request, start func(*run, *move)) (migrate.Report, error) {
 	none := migrate.Report{Session: req.Session, To: req.Target}
 	if err := req.Validate(); err != nil {

@@ -121,8 +121,8 @@ func (g *Guard) SlowWriteFraction() float64 { return g.slow.slowFraction(g.Clock
 // SyncTimes returns the latency distribution of all synced writes.
 func (g *Guard) SyncTimes() histogram.Durations { return g.fsync.Load() }
 
-// runRead runs one read of the log. An error fails the node, because raft would retry forever. A missing entry is no
-// damage, and neither is a closed log, which a late request may read while the node stops.
+// runRead runs one read of the log. An error fails the node, because raft would retry forever. Two errors do not:
+// that an entry is missing, and that the log is closed. A late request may read the closed log while the node stops.
 func (g *Guard) runRead(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
