@@ -14,6 +14,11 @@ const python = process.env.BATON_PYTHON
 const app = python ? [python, pathOf('../../python/tests/streams_app.py')] : [process.execPath, 'streams-app.js']
 
 class Cluster extends DevCluster {
+  /** Each session has a user of its own by default. Scenarios with one user would wait for each other's turns at the app. */
+  page(id, user = id.replace(':', '-')) {
+    return super.page(id, user)
+  }
+
   /** Returns what the close hooks of a session have recorded, once there are so many. */
   async ends(id, count = 1) {
     await until(`${count} streams of ${id} close`, async () => (await this.state(id)).ends.length >= count)
@@ -197,7 +202,10 @@ const scenarios = {
     await readAll(stream)
     assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'done', sent: 0, code: 'unbillable' }])
   },
+}
 
+/** Scenarios that keep the app busy. They run one at a time, because the nodes refuse calls to an overloaded app. */
+const floods = {
   async 'a paused reader bounds its task, and harms no other stream'(cluster, id) {
     const page = cluster.page(id, 'paused')
     const paused = page.stream('tokens', 50_000)
@@ -231,7 +239,7 @@ const scenarios = {
   },
 }
 
-const scenariosWithMemory = {
+const floodsWithMemory = {
   async 'a library sends 10 MB from a timer, and a paused tab delays no other'(cluster, talkID) {
     const id = talkID.replace('talk', 'board')
     const [paused, reader] = ['paused', 'reader'].map(user => cluster.page(id, `board-${user}`).stream('sync'))
@@ -256,8 +264,10 @@ const scenariosWithMemory = {
 describe('streams', { timeout: 10 * timeoutMs }, () => {
   test('without faults', { concurrency: true }, async t => {
     const cluster = await Cluster.start(t, app)
-    const chosen = python ? scenarios : { ...scenarios, ...scenariosWithMemory }
-    await Promise.all(Object.entries(chosen).map(([name, run], i) => t.test(name, () => run(cluster, `talk:${i}`))))
+    let sessions = 0
+    const start = ([name, run]) => t.test(name, () => run(cluster, `talk:${sessions++}`))
+    await Promise.all(Object.entries(scenarios).map(start))
+    for (const flood of Object.entries(python ? floods : { ...floods, ...floodsWithMemory })) await start(flood)
   })
 
   test('through faults', async t => {
