@@ -27,6 +27,18 @@ async function until(condition) {
   }
 }
 
+// Handles a refusal as docs/operations/overload.md says. The chat and the provider do that by themselves.
+async function whenAdmitted(request) {
+  for (;;) {
+    try {
+      return await request()
+    } catch (error) {
+      if (error.code !== 'overloaded') throw error
+      await sleep(error.retryAfterMs)
+    }
+  }
+}
+
 const numbers = count => Array.from({ length: count }, (_, i) => i + 1)
 const textAfter = rounds => numbers(rounds).map(n => `${n} `).join('')
 const describe = message => message.parts.flatMap(part => part.text ?? part.output ?? part.errorText ?? []).join(', ')
@@ -53,7 +65,7 @@ async function edit(round) {
 }
 
 async function count(round, pushes) {
-  assert.equal(await counter.call('add'), round)
+  assert.equal(await whenAdmitted(() => counter.call('add')), round)
   const { value: push } = await pushes.next()
   assert.equal(push.value, round)
 }
@@ -65,9 +77,9 @@ if (earlier === 0) {
   await ask(1)
 } else {
   await until(openApproval)
-  while (chat.hasOlder) await chat.loadOlder()
+  while (chat.hasOlder) await whenAdmitted(chat.loadOlder)
 }
-const { value, lastPush } = await counter.snapshot('count')
+const { value, lastPush } = await whenAdmitted(() => counter.snapshot('count'))
 assert.equal(value, earlier)
 const pushes = counter.pushes({ after: lastPush })
 for (let round = earlier + 1; !isEnding; round++) {
