@@ -1,6 +1,7 @@
 package mutants
 
 import (
+	"cmp"
 	"os"
 	"strings"
 	"testing"
@@ -27,7 +28,7 @@ func checkerRuns(m Mutant) (runs []checkerRun) {
 	if m.Storm != "" {
 		runs = append(runs, checkerRun{"test/sim", "TestSim", []string{
 			"BATON_SIM_GRADE=light",
-			"BATON_SIM_SEEDS=" + simSeeds,
+			"BATON_SIM_SEEDS=" + cmp.Or(m.StormSeeds, simSeeds),
 			"BATON_SIM_HOURS=" + stormHours,
 			"BATON_SIM_FAULTS=" + m.Storm,
 		}})

@@ -63,10 +63,11 @@ var regressions = []Mutant{
 		},
 	},
 	{
-		Name:      "uncommitted-entries-stay",
-		Invariant: "P2",
-		Fault:     "a log with another term at the snapshot's index stays",
-		Storm:     "deposed-leaders,damaged-database",
+		Name:       "uncommitted-entries-stay",
+		Invariant:  "P2",
+		Fault:      "a log with another term at the snapshot's index stays",
+		Storm:      "deposed-leaders,damaged-database",
+		StormSeeds: "1-40", // about one run in eight finds it
 		Edits: []Edit{
 			{"internal/raft/raftlog/align.go", "return entry.Term == end.Term, err", "return true, err"},
 		},

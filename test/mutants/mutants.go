@@ -35,6 +35,9 @@ type Mutant struct {
 	Package, Test string
 	// Storm lists the simulation's random faults under which the fault shows, separated by commas.
 	Storm string
+	// StormSeeds replaces the few seeds within which Storm must show the fault, if only some runs meet it: "1-40". A seed
+	// does not fix the order of goroutines, so it cannot name such a run. The search ends at the first one.
+	StormSeeds string
 	// Nemesis lists the faults of jepsen-lite under which the fault shows, separated by commas.
 	Nemesis string
 	// Cells is true if the fault shows while a cluster grows and shrinks by cells, in the simulation and in jepsen-lite.
