@@ -30,13 +30,16 @@ var tuner = struct {
 	percent int  // the GC percentage that this package has left in force
 }{percent: defaultPercent}
 
-// Start adjusts the GC percentage after each collection, until all callers have called stop. Then
-// the default is restored. The percentage is left alone while the environment sets GOGC or
+// Start runs a collection, and adjusts the GC percentage after each one until all callers have called
+// stop. Then the default is restored. The percentage is left alone while the environment sets GOGC or
 // GOMEMLIMIT, or the program has set a percentage or a memory limit with package debug.
 func Start() (stop func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
+	// A collection that is under way would keep the first mark alive, and so end unnoticed. The large percentage of
+	// the small heap before it would then apply to all that the program has allocated meanwhile.
+	runtime.GC()
 	addUsers(1)
 	return sync.OnceFunc(func() { addUsers(-1) })
 }

@@ -38,6 +38,22 @@ func TestHeapGrowth(t *testing.T) {
 	}
 }
 
+// A collection is under way at the start, and the last one has seen a small heap.
+func TestStartDuringACollection(t *testing.T) {
+	useDefaults(t)
+	runtime.GC()
+	debug.SetGCPercent(-1)
+	held := make([]*byte, 32<<20) // pointers, so that marking takes a while
+	debug.SetGCPercent(defaultPercent)
+	trigger := make([]byte, 1<<20)
+	defer Start()()
+	if got := readMetric("/gc/gogc:percent"); got > 2*growthPercent {
+		t.Errorf("a heap of 256 MiB may grow by %d %%, want about %d %%", got, growthPercent)
+	}
+	runtime.KeepAlive(held)
+	runtime.KeepAlive(trigger)
+}
+
 // growth returns by how many bytes the heap may grow after a collection.
 func growth() int {
 	runtime.GC()
