@@ -271,7 +271,7 @@ func TestClientsCannotReachAJournal(t *testing.T) {
 			t.Fatalf("a node reads %q, %v", page, err)
 		}
 		overHTTP := backend.Request{Session: "s", Method: wire.ReadMethod, Payload: read, Caller: &wire.ExternalCaller{Backend: true}}
-		if res, _ := gateway.QueryAs(t.Context(), overHTTP); strings.Contains(fmt.Sprintf("%s", res.Payload), "receipt") {
+		if res, _ := gateway.QueryAs(t.Context(), overHTTP); strings.Contains(string(res.Payload), "receipt") {
 			t.Errorf("the HTTP API reads %q", res.Payload)
 		}
 		for _, method := range []string{wire.ReadMethod, wire.TaskReportMethod, wire.TaskCallMethod} {
