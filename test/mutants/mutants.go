@@ -35,8 +35,9 @@ type Mutant struct {
 	Package, Test string
 	// Storm lists the simulation's random faults under which the fault shows, separated by commas.
 	Storm string
-	// StormSeeds replaces the few seeds within which Storm must show the fault, if only some runs meet it: "1-40". A seed
-	// does not fix the order of goroutines, so it cannot name such a run. The search ends at the first one.
+	// StormSeeds is the range of seeds to try with Storm, such as "1-40"; the default is "1-4". Set it for a fault that
+	// few runs find. One seed is not enough, because goroutine scheduling differs between runs. The first failure ends
+	// the search.
 	StormSeeds string
 	// Nemesis lists the faults of jepsen-lite under which the fault shows, separated by commas.
 	Nemesis string

@@ -37,8 +37,9 @@ func Start() (stop func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
-	// A collection that is under way would keep the first mark alive, and so end unnoticed. The large percentage of
-	// the small heap before it would then apply to all that the program has allocated meanwhile.
+	// Finish any running collection first. adjustPercent detects a collection when an object is freed, and an object
+	// allocated during a collection survives it. The tuner would miss that collection, and keep a percentage of up to
+	// 1000 for a heap that is no longer small.
 	runtime.GC()
 	addUsers(1)
 	return sync.OnceFunc(func() { addUsers(-1) })
