@@ -184,21 +184,28 @@ func (f Folder) eachEntry(ctx context.Context, visit func(fs.DirEntry) error) er
 	return ctx.Err()
 }
 
-// Remove implements [Target].
-func (f Folder) Remove(_ context.Context, name string) error {
-	return ignoreMissing(os.Remove(f.path(name)))
+// Remove implements [Target]. It fails when ctx ends, or when the file system has not responded for a minute.
+func (f Folder) Remove(ctx context.Context, name string) error {
+	return transfer.Run(ctx, env.NewHangGuard(), func(ctx context.Context) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return ignoreMissing(os.Remove(f.path(name)))
+	})
 }
 
-// RemovePartial implements [Target].
+// RemovePartial implements [Target]. It fails when ctx ends, or when the file system has not responded for a minute.
 func (f Folder) RemovePartial(ctx context.Context, match func(name string) bool) error {
-	var failures error
-	err := f.eachEntry(ctx, func(e fs.DirEntry) error {
-		if name, ok := strings.CutSuffix(e.Name(), partialSuffix); ok && match(name) {
-			failures = errors.Join(failures, f.Remove(ctx, e.Name()))
-		}
-		return nil
+	return transfer.Run(ctx, env.NewHangGuard(), func(ctx context.Context) error {
+		var failures error
+		err := f.eachEntry(ctx, func(e fs.DirEntry) error {
+			if name, ok := strings.CutSuffix(e.Name(), partialSuffix); ok && match(name) {
+				failures = errors.Join(failures, f.Remove(ctx, e.Name()))
+			}
+			return nil
+		})
+		return errors.Join(err, failures)
 	})
-	return errors.Join(err, failures)
 }
 
 func ignoreMissing(err error) error {

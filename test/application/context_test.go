@@ -3,6 +3,7 @@ package application
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -62,6 +63,39 @@ func TestRequestsEndWithTheirContext(t *testing.T) {
 		close(release)
 		a.AwaitTasks("5")
 		a.wantJournal("5", "done ok")
+	})
+}
+
+func TestRequestsOfAStreamEndWithTheirContext(t *testing.T) {
+	var isHeld atomic.Bool
+	hold := func(tx *server.Tx, s *talkServer, m string) error {
+		if isHeld.Load() {
+			return server.ErrLater
+		}
+		return countAndEcho(tx, s, m)
+	}
+	run(t, serveTalk(talkHooks{Message: hold}), func(t *testing.T, a *app) {
+		isHeld.Store(true)
+		s := a.open("s")
+		st := openTalk(t, s, 0)
+		sendNumbers(t, st, 0, 1, 256<<10) // it fills the window
+		wantContextErrors(t, "Send", func(ctx context.Context) error { return st.Send(ctx, "never") })
+		wantContextErrors(t, "Recv", func(ctx context.Context) error {
+			_, err := st.Recv(ctx)
+			return err
+		})
+		wantContextErrors(t, "Close", func(ctx context.Context) error {
+			closing := openTalk(t, s, 0)
+			sendNumbers(t, closing, 0, 1, 0)
+			return closing.Close(ctx)
+		})
+
+		// The stream goes on, without the messages whose contexts have ended.
+		isHeld.Store(false)
+		sendNumbers(t, st, 1, 2, 0)
+		st.CloseSend()
+		recvNumbers(t, st, 0, 2)
+		wantEOF(t, st)
 	})
 }
 

@@ -1,6 +1,7 @@
 """The session type talk of sdk/typescript/test/streams-app.js, for e2e-streams.js in that folder."""
 
 import asyncio
+import contextlib
 from typing import Any
 
 from pydantic import BaseModel
@@ -24,6 +25,7 @@ class Count(BaseModel):
 talk = baton.SessionType("talk", ttl=3600, state=Talk)
 meter = talk.stream("meter", data=Count)
 tokens = talk.stream("tokens")
+cut = talk.stream("cut")
 echo = talk.stream("echo")
 broken = talk.stream("broken")
 
@@ -63,16 +65,41 @@ async def open_tokens(tx, s, padding: int = 0):
     tx.start_task(write, padding, key=s.id)
 
 
+@tokens.message
+async def answer_beside_the_task(tx, s, message):
+    s.send({"echo": message})
+
+
 @talk.task(attempts=20, backoff=0.1)
 async def write(t, padding: int):
-    """Sends numbers until the call finish. With padding it sends as fast as it can."""
+    """Sends numbers until the call finish. With padding it sends as fast as it can.
+
+    If its attempt is cut off, it returns as if its work were complete.
+    """
     n = (t.resume or 0) + 1
-    while n % 10 or not (await t.state()).is_finished:
-        await t.stream(t.key).send({"n": n, "padding": "x" * padding}, n)
-        await asyncio.sleep(0 if padding else 0.01)
-        n += 1
+    with contextlib.suppress(asyncio.CancelledError):
+        while n % 10 or not (await t.state()).is_finished:
+            await t.stream(t.key).send({"n": n, "padding": "x" * padding}, n)
+            await asyncio.sleep(0 if padding else 0.01)
+            n += 1
 
 
+@cut.open
+async def open_cut(tx, s):
+    tx.start_task(stall, key=s.id)
+
+
+@talk.task(attempts=2, timeout=5, backoff=0.1)
+async def stall(t):
+    """Sends five more numbers, and returns when its attempt is cut off."""
+    first = (t.resume or 0) + 1
+    for n in range(first, first + 5):
+        await t.stream(t.key).send({"n": n}, n)
+    with contextlib.suppress(asyncio.CancelledError):
+        await asyncio.Future()
+
+
+@talk.done(stall)
 @talk.done(write)
 async def written(tx, outcome):
     tx.state.outcomes.append(outcome.error.code if outcome.error else "ok")
@@ -94,6 +121,7 @@ async def close(tx, s):
 
 @meter.close
 @tokens.close
+@cut.close
 @echo.close
 async def record_end(tx, s, end):
     code = {"code": end.error.code} if end.error else {}

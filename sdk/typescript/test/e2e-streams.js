@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { text } from 'node:stream/consumers'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { WebSocket } from 'ws'
@@ -26,9 +27,9 @@ class Cluster extends DevCluster {
   }
 
   /** Opens sessions until one is in the cell, and returns its id. */
-  async openIn(cell) {
+  async openIn(cell, prefix) {
     for (let i = 0; ; i++) {
-      const id = `talk:${i}`
+      const id = `${prefix}${i}`
       await this.page(id).join()
       const owner = await this.ownerOf(id)
       if (this.dev.nodes.some(node => node.name === owner && node.cell === cell)) return id
@@ -42,40 +43,58 @@ async function readAll(stream) {
   return messages
 }
 
-/** A page that sends numbers on one stream, and reads a task's numbers on another. It checks each message. */
+/**
+ * A page that sends numbers on two streams, and checks each answer. On the second stream, a task sends its numbers
+ * between the answers.
+ */
 class Conversation {
   answers = 0
+  echoes = 0
   tokens = 0
   #sent = 0
   #isEnding = false
+  #sending
 
   constructor(cluster, id) {
     Object.assign(this, { cluster, id, page: cluster.page(id) })
     this.meter = this.page.stream('meter')
-    this.running = Promise.all([this.#send(), this.#readAnswers(), this.#readTokens()])
+    this.mixed = this.page.stream('tokens')
+    this.#sending = this.#send()
+    this.running = Promise.all([this.#sending, this.#readAnswers(), this.#readMixed()])
   }
 
   async awaitProgress(what) {
-    const { answers, tokens } = this
-    const progress = until(what, () => this.answers > answers + 30 && this.tokens > tokens + 30)
-    await Promise.race([progress, this.running.then(() => assert.fail(`${what}: the streams have ended`))])
+    const { answers, echoes, tokens } = this
+    await this.#until(what, () => this.answers > answers + 30 && this.echoes > echoes + 30 && this.tokens > tokens + 30)
   }
 
   async end() {
     this.#isEnding = true
+    await this.#sending
+    await this.#until('the last echo', () => this.echoes === this.#sent)
     await this.page.call('finish')
     await this.running
     const ends = await this.cluster.ends(this.id, 2)
     const { counted, outcomes } = await this.cluster.state(this.id)
     assert.deepEqual([this.answers, counted, outcomes], [this.#sent, this.#sent, ['ok']])
     assert.equal(this.tokens % 10, 9, 'the text has arrived whole')
-    const billed = Object.fromEntries(ends.map(({ id, reason, sent }) => [id === this.meter.id, [reason, sent]]))
-    assert.deepEqual([ends.length, billed], [2, { true: ['done', this.#sent], false: ['done', this.tokens] }])
+    const billed = Object.fromEntries(ends.map(({ id, reason, sent }) => [id, [reason, sent]]))
+    const want = { [this.meter.id]: ['done', this.#sent], [this.mixed.id]: ['done', this.#sent + this.tokens] }
+    assert.deepEqual([ends.length, billed], [2, want])
+  }
+
+  #until(what, condition) {
+    const hasEnded = this.running.then(() => assert.fail(`${what}: the streams have ended`))
+    return Promise.race([until(what, condition), hasEnded])
   }
 
   async #send() {
-    for (; !this.#isEnding; await sleep(10)) await this.meter.send(++this.#sent)
+    for (; !this.#isEnding; await sleep(10)) {
+      const n = ++this.#sent
+      await Promise.all([this.meter.send(n), this.mixed.send(n)])
+    }
     this.meter.end()
+    this.mixed.end()
   }
 
   async #readAnswers() {
@@ -85,10 +104,74 @@ class Conversation {
     }
   }
 
-  async #readTokens() {
-    const stream = this.page.stream('tokens')
-    stream.end()
-    for await (const { n } of stream) assert.equal(n, ++this.tokens)
+  async #readMixed() {
+    for await (const { n, echo } of this.mixed) {
+      if (echo) assert.equal(echo, ++this.echoes)
+      else assert.equal(n, ++this.tokens)
+    }
+    assert.ok(this.#isEnding, 'the answer of a task that was cut off has ended cleanly')
+  }
+}
+
+/** Opens a stream, and returns it after so many answers. */
+async function openAndEcho(page, count) {
+  const stream = page.stream('echo')
+  const answers = stream[Symbol.asyncIterator]()
+  for (let n = 0; n < count; n++) {
+    await stream.send(n)
+    assert.equal((await answers.next()).value, n)
+  }
+  return stream
+}
+
+/** Runs a page in a process of its own, which is killed after one answer. Returns the id of the page's stream. */
+async function openAndVanish(cluster, id) {
+  const script = `
+    import { writeSync } from 'node:fs'
+    import { connect } from 'baton-sdk/client'
+    globalThis.WebSocket = (await import('ws')).WebSocket
+    const stream = connect({ nodes: ${JSON.stringify(cluster.dev.urls)}, credentials: 'ada' }).session('${id}', { open: true }).stream('echo')
+    await stream.send('one')
+    for await (const _ of stream) {
+      writeSync(1, stream.id)
+      process.kill(process.pid, 'SIGKILL')
+    }`
+  return text(spawn(process.execPath, ['--input-type=module', '-e', script], { cwd: pathOf('.') }).stdout)
+}
+
+/** The clients of one session, which leave their streams around faults. Each stream must be billed once. */
+class Leavers {
+  #want = []
+
+  constructor(cluster, id) {
+    Object.assign(this, { cluster, id })
+  }
+
+  /** One client vanishes before the fault, one closes its stream during the fault, and one logs out after it. */
+  async leaveAround(fault) {
+    const { cluster, id } = this
+    const client = cluster.client('bob')
+    const vanished = await openAndVanish(cluster, id)
+    const closed = await openAndEcho(cluster.page(id), 2)
+    const loggedOut = await openAndEcho(client.session(id, { open: true }), 3)
+    const isStruck = fault()
+    closed.close()
+    await isStruck
+    await loggedOut.send(3)
+    await until('the last answer', async () => (await client.session(id).call('sent', loggedOut.id)) === 4)
+    await client.logOut()
+    this.#want.push(
+      { id: vanished, reason: 'lost', sent: 1 },
+      { id: closed.id, reason: 'cancelled', sent: 2 },
+      { id: loggedOut.id, reason: 'cancelled', sent: 4 },
+    )
+  }
+
+  /** Waits for the vanished clients, so a second close of another stream has had a minute to run. */
+  async check() {
+    const ends = await this.cluster.ends(this.id, this.#want.length)
+    const sorted = list => list.map(({ id, reason, sent }) => `${id} ${reason} ${sent}`).sort()
+    assert.deepEqual(sorted(ends), sorted(this.#want))
   }
 }
 
@@ -160,27 +243,26 @@ const scenarios = {
     assert.ok(end.sent >= 20)
   },
 
-  async 'a client that logs out cancels its stream'(cluster, id) {
-    const client = cluster.client()
-    const stream = client.session(id, { open: true }).stream('meter')
-    await stream.send('one')
-    await stream[Symbol.asyncIterator]().next()
-    await client.logOut()
-    assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'cancelled', sent: 1 }])
+  async 'a task that returns after its timeout does not end its stream cleanly'(cluster, id) {
+    const stream = cluster.page(id).stream('cut')
+    let received = 0
+    await assert.rejects(
+      async () => {
+        for await (const { n } of stream) assert.equal(n, ++received)
+      },
+      { appCode: 'task_lost' },
+    )
+    assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'failed', sent: 10, code: 'task_lost' }])
+    assert.equal(received, 10)
   },
 
-  async 'the stream of a page that is killed is lost'(cluster, id) {
-    const script = `
-      import { connect } from 'baton-sdk/client'
-      globalThis.WebSocket = (await import('ws')).WebSocket
-      const stream = connect({ nodes: ${JSON.stringify(cluster.dev.urls)}, credentials: 'ada' }).session('${id}', { open: true }).stream('meter')
-      await stream.send('one')
-      for await (const _ of stream) process.kill(process.pid, 'SIGKILL')`
-    await once(spawn(process.execPath, ['--input-type=module', '-e', script], { cwd: pathOf('.') }), 'close')
-    assert.deepEqual(
-      (await cluster.ends(id)).map(({ reason, sent }) => [reason, sent]),
-      [['lost', 1]],
-    )
+  async 'a user whose access is revoked gets nothing more, and counts as absent'(cluster, id) {
+    const stream = cluster.page(id, 'mallory').stream('echo')
+    await stream.opened
+    await cluster.baton('clients', 'disconnect', 'mallory')
+    await cluster.page(id).call('broadcast', 1)
+    await assert.rejects(stream[Symbol.asyncIterator]().next(), { code: 'revoked' })
+    assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'lost', sent: 1 }])
   },
 
   async 'a user who is expelled gets nothing more'(cluster, id) {
@@ -190,10 +272,7 @@ const scenarios = {
     await page.call('ban', 'eve')
     await page.call('broadcast', 1)
     await assert.rejects(stream[Symbol.asyncIterator]().next(), { name: 'BatonError' })
-    assert.deepEqual(
-      (await cluster.ends(id)).map(end => end.id),
-      [stream.id],
-    )
+    assert.deepEqual(await cluster.ends(id), [{ id: stream.id, reason: 'lost', sent: 0 }])
   },
 
   async 'a close hook that fails goes to onFailure'(cluster, id) {
@@ -240,6 +319,18 @@ const floods = {
 }
 
 const floodsWithMemory = {
+  async 'a library sends 210 KB to 20 tabs'(cluster, talkID) {
+    const id = talkID.replace('talk', 'board')
+    const streams = Array.from({ length: 20 }, (_, i) => cluster.page(id, `board${i}`).stream('sync'))
+    await Promise.all(streams.map(stream => stream.opened))
+    await streams[0].send('210000'.padEnd(210_000))
+    for (const stream of streams) {
+      const lengths = []
+      for await (const text of stream) if (lengths.push(text.length) === 3) break
+      assert.deepEqual(lengths, [6, 210_000, 5])
+    }
+  },
+
   async 'a library sends 10 MB from a timer, and a paused tab delays no other'(cluster, talkID) {
     const id = talkID.replace('talk', 'board')
     const [paused, reader] = ['paused', 'reader'].map(user => cluster.page(id, `board-${user}`).stream('sync'))
@@ -283,6 +374,12 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
       await conversation.end()
     })
 
+    await t.test('a stream closes once, however its client leaves', async () => {
+      const leavers = new Leavers(cluster, 'talk:leavers')
+      for (const fault of Object.values(faults)) await leavers.leaveAround(() => fault(cluster, leavers.id))
+      await leavers.check()
+    })
+
     if (python) return
     const page = cluster.page('board:faults')
     const losses = {
@@ -303,11 +400,13 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
 
   test('through a handoff between cells', async t => {
     const cluster = await Cluster.start(t, app, '--cells', '2')
-    const conversation = new Conversation(cluster, await cluster.openIn('c1'))
+    const conversation = new Conversation(cluster, await cluster.openIn('c1', 'talk:busy'))
+    const leavers = new Leavers(cluster, await cluster.openIn('c1', 'talk:leavers'))
     await conversation.awaitProgress('the start')
-    await cluster.baton('cells', 'remove', 'c1')
+    await leavers.leaveAround(() => cluster.baton('cells', 'remove', 'c1'))
     assert.match(await cluster.ownerOf(conversation.id), /^n[123]$/)
     await conversation.awaitProgress('after the handoff')
     await conversation.end()
+    await leavers.check()
   })
 })

@@ -10,6 +10,22 @@ function recordEnd(tx, s, { reason, error, status }) {
 
 const end = (tx, s) => s.close()
 
+function closeWithOutcome(tx, { key, error }) {
+  tx.state.outcomes.push(error?.code ?? 'ok')
+  if (error) tx.stream(key)?.fail(error)
+  else tx.stream(key)?.close()
+}
+
+/** Returns a task's function that returns normally when its attempt is cut off, as if its work were complete. */
+const ignoringAbort = run => (t, input) => run(t, input).catch(error => t.signal.aborted || Promise.reject(error))
+
+/** Sends five more numbers, and then waits until the attempt is cut off. */
+async function sendFiveAndWait(t) {
+  const first = (t.resume ?? 0) + 1
+  for (let n = first; n < first + 5; n++) await t.stream(t.key).send({ n }, n)
+  await sleep(3_600_000, undefined, { signal: t.signal })
+}
+
 const talk = defineSession({
   ttlSeconds: 3600,
   ...logins,
@@ -30,29 +46,33 @@ const talk = defineSession({
       end,
       close: recordEnd,
     },
-    tokens: { open: (tx, s, padding = 0) => tx.startTask('write', padding, { key: s.id }), close: recordEnd },
+    // The task and the hook send on the same stream.
+    tokens: {
+      open: (tx, s, padding = 0) => tx.startTask('write', padding, { key: s.id }),
+      message: (tx, s, echo) => s.send({ echo }),
+      close: recordEnd,
+    },
+    cut: { open: (tx, s) => tx.startTask('stall', null, { key: s.id }), close: recordEnd },
     echo: { message: (tx, s, message) => s.send(message), end, close: recordEnd },
     broken: { end, close: () => Promise.reject(new AppError('unbillable', '', { permanent: true })) },
   },
   tasks: {
     // Sends numbers until the call finish. With padding it sends as fast as it can.
     write: task(
-      async (t, padding) => {
+      ignoringAbort(async (t, padding) => {
         for (let n = (t.resume ?? 0) + 1; n % 10 !== 0 || !(await t.state()).isFinished; n++) {
           await t.stream(t.key).send({ n, padding: 'x'.repeat(padding) }, n)
-          if (padding === 0) await sleep(10)
+          if (padding === 0) await sleep(10, undefined, { signal: t.signal })
         }
-      },
-      {
-        attempts: 20,
-        backoffMs: 100,
-        done(tx, { key, error }) {
-          tx.state.outcomes.push(error?.code ?? 'ok')
-          if (error) tx.stream(key)?.fail(error)
-          else tx.stream(key)?.close()
-        },
-      },
+      }),
+      { attempts: 20, backoffMs: 100, done: closeWithOutcome },
     ),
+    stall: task(ignoringAbort(sendFiveAndWait), {
+      attempts: 2,
+      timeoutMs: 5000,
+      backoffMs: 100,
+      done: closeWithOutcome,
+    }),
   },
   calls: {
     finish: tx => void (tx.state.isFinished = true),
