@@ -44,6 +44,13 @@ func TestDialKeepsTheCause(t *testing.T) {
 	}
 }
 
+func TestDialRefusesAnAddressWithoutAPort(t *testing.T) {
+	_, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: []string{"127.0.0.1"}, TLS: &tls.Config{}})
+	if baton.CodeOf(err) != baton.CodeBadRequest || !strings.Contains(err.Error(), "host:port") {
+		t.Errorf("Dial: %v", err)
+	}
+}
+
 func TestDialSaysThatUDPMayBeBlocked(t *testing.T) {
 	firewall, err := net.ListenPacket("udp", "127.0.0.1:0") // it drops every packet
 	if err != nil {

@@ -1,11 +1,13 @@
 package batontest_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -50,4 +52,63 @@ func TestStreamLastsUntilItsClientIsDropped(t *testing.T) {
 			t.Fatalf("the stream has closed as %v", got)
 		}
 	})
+}
+
+func TestStreamOfATaskWaitsForSpaceOnlySoLong(t *testing.T) {
+	numbers := baton.Stream[struct{}, struct{}, int]("numbers")
+	// The task sends so many numbers, one each minute. It then returns a result that needs space too.
+	newMux := func(count int) *server.Mux {
+		mux := server.NewMux()
+		send := func(t *server.TaskCtx, _ struct{}) ([]byte, error) {
+			for n := range count {
+				if err := server.TaskStream(t, numbers, t.Key()).Send(n, n); err != nil {
+					return nil, err
+				}
+				select {
+				case <-time.After(time.Minute):
+				case <-t.Done():
+				}
+			}
+			return make([]byte, 1000), nil
+		}
+		task := server.Task(mux, "send", send, func(*server.Tx, []byte, error) error { return nil })
+		server.HandleStream(mux, numbers, server.StreamHooks[struct{}, struct{}, int]{
+			Open: func(tx *server.Tx, s *server.Stream[int], _ struct{}) error {
+				return task.WithKey(s.ID()).Start(tx, struct{}{})
+			},
+		})
+		return mux
+	}
+	for name, count := range map[string]int{"a message": 5, "the result": 3} {
+		t.Run(name, func(t *testing.T) {
+			batontest.Run(t, func() *server.Mux { return newMux(count) }, func(t *testing.T, c *batontest.Cluster) {
+				setQuota := func(bytes uint64) {
+					limits := &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: bytes}}
+					if res := c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: limits}})[0]; res.GetCode() != wire.Code_OK {
+						t.Fatal(res)
+					}
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+				defer cancel()
+				s, err := numbers.Open(ctx, c.Open("ada", baton.OpenOptions{}).Session, struct{}{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				// Each of two messages waits for 20 seconds. Those waits do not add up.
+				for want := range 3 {
+					if got, err := s.Recv(ctx); got != want || err != nil {
+						t.Fatalf("got %d, %v; want %d", got, err, want)
+					}
+					setQuota(1)
+					if want < 2 {
+						c.Advance(time.Duration(80-20*want) * time.Second)
+						setQuota(1 << 30)
+					}
+				}
+				if got, err := s.Recv(ctx); baton.CodeOf(err) != baton.CodeQuotaExceeded {
+					t.Errorf("got %d, %v", got, err)
+				}
+			})
+		})
+	}
 }

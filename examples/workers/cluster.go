@@ -27,7 +27,11 @@ func (e *example) startNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	e.out.PrintLine("start", "the voters n1, n2 and n3 keep the log, and take no sessions; %s leads, and is the director", status.Leader)
+	e.out.PrintLine(
+		"start",
+		"the voters n1, n2 and n3 keep the log, and take no sessions; %s leads, and is the director that places sessions",
+		status.Leader,
+	)
 	e.out.PrintLine("start", "the workers w1, w2 and w3 run the handlers, and do not vote")
 	return nil
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -148,11 +147,11 @@ type Client struct {
 
 // Dial connects to the first of the configured nodes that answers, and tries them
 // in turn until one does or ctx ends, which without a deadline is after RequestTimeout.
-// Errors: UNAVAILABLE, or the refusal of all of them: WRONG_VERSION, NOT_AUTHORISED.
+// Errors: BAD_REQUEST, UNAVAILABLE, or the refusal of all of them: WRONG_VERSION, NOT_AUTHORISED.
 func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
-		return nil, err
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%w", err)
 	}
 	seed := [32]byte(randomBytes(32))
 	socket, err := newSocket(cfg.Network)
@@ -211,6 +210,10 @@ func (c *Client) connect(ctx context.Context) error {
 		if ctx.Err() == nil {
 			_ = env.Sleep(ctx, c.cfg.Clock, d/2+c.jitter(d/2))
 		}
+		if given.Err() == context.Canceled {
+			return wire.Errorf(wire.Code_UNAVAILABLE, "the context was cancelled before one of %v answered", c.cfg.Addrs).
+				WithCause(context.Canceled)
+		}
 		if ctx.Err() != nil {
 			e := wire.Errorf(
 				wire.Code_UNAVAILABLE,
@@ -219,7 +222,7 @@ func (c *Client) connect(ctx context.Context) error {
 				c.cfg.Addrs,
 				last,
 			)
-			return e.WithCause(cmp.Or(given.Err(), context.DeadlineExceeded))
+			return e.WithCause(context.DeadlineExceeded)
 		}
 	}
 }

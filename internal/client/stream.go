@@ -61,7 +61,7 @@ func (st *Stream) await(ctx context.Context, try func(now time.Duration) bool) e
 		case <-ctx.Done():
 		}
 	}
-	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the context has ended before the stream was ready").WithCause(ctx.Err())
+	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the context has ended while this call waited; the stream goes on").WithCause(ctx.Err())
 }
 
 // Send queues a message, which the caller must not modify afterwards. It blocks while the stream's window is full.

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"time"
@@ -106,7 +107,7 @@ var (
 	// streamMessagePolicy is the policy for the messages of streams. A message waits for a while if space is lacking,
 	// which a trim may free. Any other refusal closes its stream.
 	streamMessagePolicy = policy{
-		noSpaceCodes: append([]wire.Code{wire.Code_INBOX_FULL}, noSpaceForItems...), spaceWait: hookSpaceWait,
+		noSpaceCodes: append([]wire.Code{wire.Code_INBOX_FULL}, noSpaceForItems...), spaceWait: streams.SpaceWait,
 		recordsRefusal: true, pauseMin: 5 * time.Millisecond, pauseMax: 250 * time.Millisecond,
 	}
 	// streamUpkeepPolicy is the policy for trims and releases, which run until they succeed.
@@ -163,4 +164,21 @@ func (s *session) makesSpaceFor(r *request, code wire.Code) bool {
 	s.streams.SaveSpace()
 	r.hasMadeSpace = s.streams.Shed()
 	return r.hasMadeSpace
+}
+
+// noteTaskWrite tells the streams what the log has answered to a Write, if that is a task's report or the work of its
+// timer. s.mu is held.
+func (s *session) noteTaskWrite(w *wire.Write, code wire.Code) {
+	id := cmp.Or(w.GetNode().GetReport().GetTask(), w.GetTimer().GetId())
+	switch {
+	case !id.IsTask(), w.GetNode().GetRefused():
+	case code == wire.Code_OK:
+		s.streams.NoteTaskCommitted(id)
+	case slices.Contains(noSpaceForItems, code):
+		s.updateStreams()
+		refusal := wire.Errorf(code, "%s", refusalMessage(code))
+		if s.streams.NoteTaskRefused(s.act.Timer(id), w, refusal, s.w.cfg.Clock.Now()) {
+			s.w.cfg.Logger.Warn("a stream closes, because its task has found no space", "session", s.id, "task", id.Label(), "err", refusal)
+		}
+	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/streams"
 )
 
 // serveStream registers the stream "talk". Its hook for messages raises the key "n", and sends the message back as often
@@ -162,7 +163,7 @@ func TestMessageWaitsForTheBudget(t *testing.T) {
 		w.setBudget(1)
 		c.say(id, 1, 1, 0)
 		c.say(id, 2, 1, 0)
-		w.run(hookSpaceWait / 2)
+		w.run(streams.SpaceWait / 2)
 		w.wantKeys("n", "none")
 		w.setBudget(wire.ByteBudgetDefault)
 		w.run(time.Second)
@@ -172,7 +173,7 @@ func TestMessageWaitsForTheBudget(t *testing.T) {
 		w.setBudget(1)
 		c.say(next, 1, 1, 0)
 		c.say(next, 2, 0, 0)
-		w.run(hookSpaceWait + time.Second)
+		w.run(streams.SpaceWait + time.Second)
 		c.awaitEnd(wire.Code_BUDGET_EXCEEDED)
 		w.setBudget(wire.ByteBudgetDefault)
 		w.run(workRetryMax)

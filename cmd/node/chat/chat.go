@@ -59,7 +59,10 @@ func Handle(mux *server.Mux, worker string) {
 			}
 			return s.Close()
 		},
-		Close: bill,
+		Close: func(tx *server.Tx, s *server.Stream[Token], _ server.StreamEnd) error {
+			answer.WithKey(s.ID()).Cancel(tx) // the client may have left during an answer
+			return bill(tx, s)
+		},
 	})
 	server.HandleRead(mux, Billed, func(v *server.View, _ struct{}) (uint64, error) {
 		tokens, _, err := usage.Get(v, "tokens")
@@ -110,7 +113,7 @@ func endAnswer(tx *server.Tx, _ struct{}, failure error) error {
 }
 
 // bill adds a stream's tokens to the session's usage. It runs once for each stream, however the stream has ended.
-func bill(tx *server.Tx, s *server.Stream[Token], _ server.StreamEnd) error {
+func bill(tx *server.Tx, s *server.Stream[Token]) error {
 	tokens, _, err := usage.Get(tx, "tokens")
 	if err != nil {
 		return err

@@ -38,6 +38,9 @@ func (t *Table) checkTasks(timers []*wire.Timer) {
 	}
 	for _, s := range t.streams {
 		s.close = nil
+		if s.record.GetEnd() == nil {
+			s.close = s.noSpace
+		}
 	}
 	for _, task := range timers {
 		end := endTaskFailed

@@ -36,9 +36,11 @@ type Table struct {
 	change  uint64 // Committed.Change at the last Update
 	// unacknowledged holds the cost of the pieces that are on their way to each connection, for all its streams.
 	unacknowledged map[Conn]int
-	turns          uint64 // counts the turns in which a stream has taken messages
-	appsVersion    uint64 // at the last CheckMemories
-	deliveries     int    // counts the calls of Deliver, which begins with another stream each time
+	// refusedSince holds, for each task that waits for space, when the log first refused one of its Writes.
+	refusedSince map[taskID]time.Duration
+	turns        uint64 // counts the turns in which a stream has taken messages
+	appsVersion  uint64 // at the last CheckMemories
+	deliveries   int    // counts the calls of Deliver, which begins with another stream each time
 }
 
 // stream is one entry of a Table.
@@ -56,8 +58,11 @@ type stream struct {
 	received    uint64        // the last piece that the client has acknowledged
 	// release, if set, means that the stream is to be released, and is its end if it is still open.
 	release *wire.StreamEnd
-	// close, if set, is the end with which the stream is to close because of its tasks; see producers.go.
+	// close, if set, is the end with which the stream is to close because of its tasks; see producers.go and space.go.
 	close *wire.StreamEnd
+	// noSpace is set once a task of the stream has waited too long for space. The session's state does not show that, so
+	// each Update derives close from this field again.
+	noSpace *wire.StreamEnd
 	// savesSpace is set once the session has lacked space. Each piece is then deleted as soon as the client has it.
 	savesSpace bool
 	turn       uint64 // Table.turns when the stream last took a message
@@ -126,11 +131,14 @@ func (t *Table) Update(c Committed, now time.Duration) {
 	})
 	t.releaseSlowReaders()
 	t.checkTasks(c.Timers)
+	t.forgetEndedTasks(c.Timers)
 }
 
 func (t *Table) add(timer *wire.Timer, now time.Duration) *stream {
 	if t.byID == nil {
-		t.byID, t.unacknowledged = map[string]*stream{}, map[Conn]int{}
+		t.byID = map[string]*stream{}
+		t.unacknowledged = map[Conn]int{}
+		t.refusedSince = map[taskID]time.Duration{}
 	}
 	id := timer.GetId().GetKey()
 	s := &stream{id: id, listName: wire.StreamList(id), absentSince: now, takenFirst: timer.GetState().GetStream().GetTaken()}
