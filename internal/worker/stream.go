@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/streams"
+	"github.com/baton-cluster/baton/store"
 )
 
 // This file connects a session's actor with its streams.Table. stream_hooks.go builds the Writes of streams.
@@ -126,6 +128,7 @@ func (streamSource) offer(b *batch) {
 		return
 	}
 	s.streams.CheckMemories(s.w.app.Hooks().AppsVersion, func(name string) bool { return s.w.app.LacksMemoryStream(s.id, name) })
+	s.saveSpaceIfScarce()
 	if next := s.streams.Expire(s.w.cfg.Clock.Now(), s.w.isAfterDelay()); next > 0 {
 		s.wakeAfter(next)
 	}
@@ -137,6 +140,21 @@ func (streamSource) offer(b *batch) {
 		if r := newStreamRequest(step, lane); !s.delaysMessage(r) && !b.add(r) {
 			return
 		}
+	}
+}
+
+// saveSpaceIfScarce lets the streams delete their delivered pieces at once if an app may be holding back its messages
+// for lack of space. No refusal shows that; see handler.StreamSpace. s.mu is held.
+func (s *session) saveSpaceIfScarce() {
+	if !s.streams.HasMemoryStream() {
+		return
+	}
+	var space handler.StreamSpace
+	s.w.cfg.View(func(replica *store.Reader) {
+		space = handler.MeasureStreamSpace(replica, s.id, s.act.bytes, s.act.collections)
+	})
+	if space.IsScarce() {
+		s.streams.SaveSpace()
 	}
 }
 

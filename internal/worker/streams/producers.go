@@ -2,6 +2,7 @@ package streams
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -59,6 +60,11 @@ func (t *Table) checkTasks(timers []*wire.Timer) {
 
 func (s *stream) isFedBy(task *wire.Timer) bool {
 	return strings.Contains(task.GetId().GetKey(), s.id) || bytes.Contains(task.GetPayload(), []byte(s.id))
+}
+
+// HasMemoryStream reports whether an app feeds one of the streams from its memory.
+func (t *Table) HasMemoryStream() bool {
+	return slices.ContainsFunc(t.streams, func(s *stream) bool { return s.record.GetInMemory() })
 }
 
 // CheckMemories marks the open streams for release that an app has fed from its memory, if the callback reports that no

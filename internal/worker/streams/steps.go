@@ -56,31 +56,54 @@ func (t *Table) HasWork() bool {
 	})
 }
 
-// Steps yields the Writes that the streams need, the most urgent first: those that run no hook, and then
-// one message of each stream in turn. The stream that has waited longest comes first. A step is yielded again until
-// Update shows its effect.
+// Steps yields the Writes that the streams need, the most urgent first: releases and closes, trims, and then one
+// message of each stream in turn. The stream that has waited longest comes first. A step is yielded again until Update
+// shows its effect.
+//
+// A hook that uses an app's memory can only be the first of its batch, and a long answer needs a trim in each batch. So
+// if the last trims have come before messages, and no message was taken since, the messages come before the trims.
 func (t *Table) Steps() iter.Seq[Step] {
 	return func(yield func(Step) bool) {
+		var ends, trims []Step
 		var waiting []*stream
 		for _, s := range t.streams {
-			if step, ok := s.upkeep(); ok && !yield(step) {
-				return
+			if step, ok := s.upkeep(); ok && step.TrimTo > 0 {
+				trims = append(trims, step)
+			} else if ok {
+				ends = append(ends, step)
 			}
 			if s.hasMessage() {
 				waiting = append(waiting, s)
 			}
 		}
-		slices.SortStableFunc(waiting, func(a, b *stream) int { return cmp.Compare(a.turn, b.turn) })
-		for i := 0; len(waiting) > 0; i++ {
-			for _, s := range waiting {
-				m := s.follower.inbox[i]
-				step := Step{Timer: s.timer.GetId(), Message: m.piece, Number: m.number, From: s.follower.conn}
-				step.TakenHere = m.number - 1 - s.takenFirst
-				if !yield(step) {
-					return
-				}
-			}
-			waiting = slices.DeleteFunc(waiting, func(s *stream) bool { return len(s.follower.inbox) == i+1 })
+		trimsLast := t.haveMessagesWaited
+		t.haveMessagesWaited = !trimsLast && len(trims) > 0 && len(waiting) > 0
+		if trimsLast {
+			_ = yieldAll(ends, yield) && yieldMessages(waiting, yield) && yieldAll(trims, yield)
+		} else {
+			_ = yieldAll(ends, yield) && yieldAll(trims, yield) && yieldMessages(waiting, yield)
 		}
 	}
+}
+
+// yieldAll reports whether the callback wants more steps.
+func yieldAll(steps []Step, yield func(Step) bool) bool {
+	return !slices.ContainsFunc(steps, func(step Step) bool { return !yield(step) })
+}
+
+// yieldMessages yields the messages of the streams in turn, and reports whether the callback wants more steps.
+func yieldMessages(waiting []*stream, yield func(Step) bool) bool {
+	slices.SortStableFunc(waiting, func(a, b *stream) int { return cmp.Compare(a.turn, b.turn) })
+	for i := 0; len(waiting) > 0; i++ {
+		for _, s := range waiting {
+			m := s.follower.inbox[i]
+			step := Step{Timer: s.timer.GetId(), Message: m.piece, Number: m.number, From: s.follower.conn}
+			step.TakenHere = m.number - 1 - s.takenFirst
+			if !yield(step) {
+				return false
+			}
+		}
+		waiting = slices.DeleteFunc(waiting, func(s *stream) bool { return len(s.follower.inbox) == i+1 })
+	}
+	return true
 }

@@ -41,6 +41,8 @@ type Table struct {
 	turns        uint64 // counts the turns in which a stream has taken messages
 	appsVersion  uint64 // at the last CheckMemories
 	deliveries   int    // counts the calls of Deliver, which begins with another stream each time
+	// haveMessagesWaited is set if Steps has last yielded messages behind trims, and no message was taken since.
+	haveMessagesWaited bool
 }
 
 // stream is one entry of a Table.
@@ -114,6 +116,7 @@ func (t *Table) Update(c Committed, now time.Duration) {
 		if record.GetTaken() > s.record.GetTaken() {
 			t.turns++
 			s.turn = t.turns
+			t.haveMessagesWaited = false
 		}
 		s.change, s.timer, s.record = c.Change, timer, record
 		s.list = findList(c.Collections, s.listName)

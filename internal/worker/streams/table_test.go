@@ -106,6 +106,22 @@ func TestStreamsOfOneConnectionShareItsWindow(t *testing.T) {
 	wantSteps(t, s, "a trim 2")
 }
 
+// TestTrimsDoNotHoldUpMessages: in a session with an app's memory, only the first step of a batch may be a message.
+func TestTrimsDoNotHoldUpMessages(t *testing.T) {
+	s, conn := &session{pieceBytes: wire.StreamPieceBytesMax}, &fakeConn{}
+	s.set("a", &wire.StreamRecord{}, 1, 2)
+	s.set("b", &wire.StreamRecord{}, 1, 0)
+	s.receive(t, conn, &wire.StreamInput{Stream: "a", Received: 1})
+	for n := range uint64(3) {
+		s.receive(t, conn, &wire.StreamInput{Stream: "b", Number: n + 1, Message: []byte{0}})
+	}
+	wantSteps(t, s, "a trim 1", "b1", "b2", "b3")
+	wantSteps(t, s, "b1", "b2", "b3", "a trim 1")
+	wantSteps(t, s, "a trim 1", "b1", "b2", "b3")
+	s.set("b", &wire.StreamRecord{Taken: 1}, 1, 0)
+	wantSteps(t, s, "a trim 1", "b2", "b3")
+}
+
 func TestStreamsTakeTurns(t *testing.T) {
 	s, conn := &session{}, &fakeConn{}
 	for _, id := range []string{"a", "b"} {

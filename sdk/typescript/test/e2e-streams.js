@@ -361,6 +361,36 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
     for (const flood of Object.entries(python ? floods : { ...floods, ...floodsWithMemory })) await start(flood)
   })
 
+  test('a document that fills its quota can still be loaded and made smaller', { skip: Boolean(python) }, async t => {
+    const cluster = await Cluster.start(t, app)
+    await cluster.baton('settings', 'set', 'identity-bytes=4MiB')
+    const value = 'x'.repeat(50_000)
+    async function load(user) {
+      const stream = cluster.page('document:full', user).stream('sync')
+      const messages = stream[Symbol.asyncIterator]()
+      const { length } = (await messages.next()).value
+      const edit = async (key, value) => {
+        await stream.send({ key, value })
+        assert.equal((await messages.next()).value, key)
+      }
+      return { entries: length / value.length, edit }
+    }
+
+    const writer = await load('ada')
+    let entries = 0
+    await assert.rejects(
+      async () => {
+        for (; ; entries++) await writer.edit(`${entries}`, value)
+      },
+      { code: 'quota_exceeded' },
+    )
+    assert.ok(entries > 60, `only ${entries} entries fit`)
+    const tabs = await Promise.all(['ada', 'bob', 'cy', 'di', 'ed', 'flo'].map(load))
+    for (const tab of tabs) assert.equal(tab.entries, entries)
+    await tabs[0].edit('0', undefined)
+    await tabs[1].edit('again', value)
+  })
+
   test('through faults', async t => {
     const cluster = await Cluster.start(t, app)
 

@@ -1,6 +1,6 @@
 // The app of e2e-streams.js.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { AppError, defineSession, serve, task } from 'baton-sdk'
+import { AppError, defineSession, map, serve, task } from 'baton-sdk'
 
 const logins = { authorizeOpen: () => true, authorize: ({ user, state }) => user !== state.banned && 'call' }
 
@@ -142,4 +142,33 @@ const board = defineSession({
   queries: { state: view => view.state },
 })
 
-await serve({ talk, board }, { graceMs: 1000 })
+// A document in memory. A tab gets all of it when its stream opens, and can then add and delete entries.
+const document = defineSession({
+  ttlSeconds: 3600,
+  ...logins,
+  collections: { entries: map() },
+  async memory(view) {
+    const entries = new Map()
+    for (let page = { more: true }; page.more;) {
+      page = await view.entries.read({ after: [...entries.keys()].at(-1) })
+      for (const { key, value } of page.items) entries.set(key, value)
+    }
+    return entries
+  },
+  saveMemory() {},
+  streams: {
+    sync: {
+      inMemory: true,
+      open: (tx, s) => s.send([...tx.memory.values()].join('')),
+      message(tx, s, { key, value }) {
+        for (const entries of [tx.memory, tx.entries]) {
+          if (value) entries.set(key, value)
+          else entries.delete(key)
+        }
+        s.send(key)
+      },
+    },
+  },
+})
+
+await serve({ talk, board, document }, { graceMs: 1000 })
