@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/streams"
-	"github.com/baton-cluster/baton/store"
 )
 
 // This file connects a session's actor with its streams.Table. stream_hooks.go builds the Writes of streams.
@@ -128,7 +126,6 @@ func (streamSource) offer(b *batch) {
 		return
 	}
 	s.streams.CheckMemories(s.w.app.Hooks().AppsVersion, func(name string) bool { return s.w.app.LacksMemoryStream(s.id, name) })
-	s.saveSpaceIfScarce()
 	if next := s.streams.Expire(s.w.cfg.Clock.Now(), s.w.isAfterDelay()); next > 0 {
 		s.wakeAfter(next)
 	}
@@ -140,21 +137,6 @@ func (streamSource) offer(b *batch) {
 		if r := newStreamRequest(step, lane); !s.delaysMessage(r) && !b.add(r) {
 			return
 		}
-	}
-}
-
-// saveSpaceIfScarce lets the streams delete their delivered pieces at once if an app may be holding back its messages
-// for lack of space. No refusal shows that; see handler.StreamSpace. s.mu is held.
-func (s *session) saveSpaceIfScarce() {
-	if !s.streams.HasMemoryStream() {
-		return
-	}
-	var space handler.StreamSpace
-	s.w.cfg.View(func(replica *store.Reader) {
-		space = handler.MeasureStreamSpace(replica, s.id, s.act.bytes, s.act.collections)
-	})
-	if space.IsScarce() {
-		s.streams.SaveSpace()
 	}
 }
 
@@ -184,19 +166,35 @@ func (s *session) makesSpaceFor(r *request, code wire.Code) bool {
 	return r.hasMadeSpace
 }
 
-// noteTaskWrite tells the streams what the log has answered to a Write, if that is a task's report or the work of its
-// timer. s.mu is held.
-func (s *session) noteTaskWrite(w *wire.Write, code wire.Code) {
+// taskOf returns the task whose report a Write is, or whose timer has caused the Write. Otherwise it returns nil.
+func taskOf(w *wire.Write) *wire.TimerID {
 	id := cmp.Or(w.GetNode().GetReport().GetTask(), w.GetTimer().GetId())
-	switch {
-	case !id.IsTask(), w.GetNode().GetRefused():
-	case code == wire.Code_OK:
-		s.streams.NoteTaskCommitted(id)
-	case slices.Contains(noSpaceForItems, code):
-		s.updateStreams()
-		refusal := wire.Errorf(code, "%s", refusalMessage(code))
-		if s.streams.NoteTaskRefused(s.act.Timer(id), w, refusal, s.w.cfg.Clock.Now()) {
-			s.w.cfg.Logger.Warn("a stream closes, because its task has found no space", "session", s.id, "task", id.Label(), "err", refusal)
-		}
+	if !id.IsTask() || w.GetNode().GetRefused() {
+		return nil
+	}
+	return id
+}
+
+// tellStreamsOfCommit lets the streams know that a Write has taken effect. s.mu is held.
+func (s *session) tellStreamsOfCommit(w *wire.Write) {
+	if task := taskOf(w); task != nil {
+		s.streams.NoteTaskCommitted(task)
+	}
+}
+
+// tellStreamsOfRefusal lets the streams know that the log has refused a Write. Those that cannot go on for lack of space
+// then close with that error. s.mu is held.
+func (s *session) tellStreamsOfRefusal(w *wire.Write, code wire.Code) {
+	if !slices.Contains(noSpaceForItems, code) {
+		return
+	}
+	s.updateStreams()
+	refusal := wire.Errorf(code, "%s", refusalMessage(code))
+	hasClosed := s.streams.NoteWriteRefused(w, refusal)
+	if task := taskOf(w); task != nil && s.streams.NoteTaskRefused(s.act.Timer(task), w, refusal, s.w.cfg.Clock.Now()) {
+		hasClosed = true
+	}
+	if hasClosed {
+		s.w.cfg.Logger.Warn("streams close, because their session has no space", "session", s.id, "err", refusal)
 	}
 }

@@ -2,7 +2,6 @@ package state
 
 import (
 	"iter"
-	"math"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -86,15 +85,12 @@ func (r *Reader) TokenAllowance(name string) Allowance {
 // WouldBeExceeded reports whether adding the given numbers of sessions and bytes would exceed the quota. shared says
 // whether the bytes are added to a shared session, which counts separately from private ones.
 func (a Allowance) WouldBeExceeded(sessions, bytes int, shared bool) bool {
-	return a.Quota.GetSessions() > 0 && sessions > 0 && uint64(a.Sessions)+uint64(sessions) > a.Quota.GetSessions() ||
-		a.Quota.GetBytes() > 0 && bytes > 0 && uint64(a.usedBytes(shared))+uint64(bytes) > a.Quota.GetBytes()
-}
-
-func (u Usage) usedBytes(shared bool) int64 {
+	used := a.PrivateBytes
 	if shared {
-		return u.SharedBytes
+		used = a.SharedBytes
 	}
-	return u.PrivateBytes
+	return a.Quota.GetSessions() > 0 && sessions > 0 && uint64(a.Sessions)+uint64(sessions) > a.Quota.GetSessions() ||
+		a.Quota.GetBytes() > 0 && bytes > 0 && uint64(used)+uint64(bytes) > a.Quota.GetBytes()
 }
 
 // WouldExceedQuota reports whether more bytes in a session would exceed the quota of its identity, address or token.
@@ -105,23 +101,6 @@ func (r *Reader) WouldExceedQuota(s *Session, bytes int) bool {
 	ofIdentity, ofAddress := r.Allowances(s.Identity, s.Address)
 	return ofIdentity.WouldBeExceeded(0, bytes, s.Shared) || ofAddress.WouldBeExceeded(0, bytes, s.Shared) ||
 		r.TokenAllowance(s.Token).WouldBeExceeded(0, bytes, s.Shared)
-}
-
-// Capacity returns how many bytes the state and the items of a session can have together, if the session grows by items
-// and nothing else grows. limit is the code with which a Write beyond that is refused.
-func (r *Reader) Capacity(s *Session) (bytes int64, limit wire.Code) {
-	free, limit := left(uint64(s.ItemBytes()), r.ItemBytesMax()), wire.Code_COLLECTIONS_FULL
-	if n := r.diskLeft(); n < free {
-		free, limit = n, wire.Code_BUDGET_EXCEEDED
-	}
-	ofIdentity, ofAddress := r.Allowances(s.Identity, s.Address)
-	for _, a := range [...]Allowance{ofIdentity, ofAddress, r.TokenAllowance(s.Token)} {
-		if n := left(uint64(a.usedBytes(s.Shared)), a.Quota.GetBytes()); a.Quota.GetBytes() > 0 && n < free {
-			free, limit = n, wire.Code_QUOTA_EXCEEDED
-		}
-	}
-	stored := int64(s.StateBytes() + s.ItemBytes())
-	return stored + min(free, math.MaxInt64-stored), limit
 }
 
 // QuotaAllowsListener reports whether a client with the given identity and address may open one more listener, which is

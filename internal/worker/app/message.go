@@ -81,8 +81,6 @@ type request struct {
 	Stream  *streamInfo   `json:"stream,omitempty"`
 	Streams []*streamInfo `json:"streams,omitempty"`
 	Format  string        `json:"format,omitempty"`
-	// Sendable is how many bytes the run may send from the app's memory on streams, if the session is short of space.
-	Sendable *int64 `json:"sendable,omitempty"`
 
 	Version uint64                     `json:"version,string,omitempty"`
 	Next    uint64                     `json:"next,string,omitempty"`

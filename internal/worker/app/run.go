@@ -19,8 +19,6 @@ type run struct {
 	tx   *handler.Tx // nil for a query or an authorization
 	view *handler.View
 	req  *request
-	// space is the session's space when the request was sent. It is nil unless the app feeds streams from its memory.
-	space *handler.StreamSpace
 }
 
 // execute sends the request to an app, applies the app's result to the transaction, and returns the reply. If the app
@@ -158,7 +156,6 @@ func (r *run) send(c *conn) (*message, error) {
 			r.tx.DiscardItems() // an app that was lost may have sent edits
 			r.req.Next, r.req.Lists = r.tx.NextLabel(), lastNumbers(r.view)
 			r.req.Streams, r.req.ItemBytes = listStreams(r.tx), r.itemBytesFor(c)
-			r.measureStreamSpace(c)
 		}
 	}
 	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)
@@ -307,9 +304,6 @@ func (r *run) apply(c *conn, m *message) ([]byte, error) {
 	err := changes{tx: r.tx, clock: r.pool.cfg.Clock, typ: typ, handlers: c.types[typ], token: r.pool.findToken(c.tokenHash)}.apply(m)
 	if wire.CodeOf(err) == wire.Code_BAD_REQUEST {
 		err = c.reportInvalid(r.req, err)
-	}
-	if err == nil && r.space != nil && r.req.Kind == kindStreamMessage && r.req.Stream.InMemory {
-		err = r.space.CheckGrowth(r.tx)
 	}
 	return orNull(m.Reply), err
 }

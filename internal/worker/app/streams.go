@@ -5,7 +5,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
 )
 
 // streamKinds maps the hooks of a stream to the values of the field "kind" in the request to an app.
@@ -67,31 +66,6 @@ func listStreams(tx *handler.Tx) (list []*streamInfo) {
 		}
 	}
 	return list
-}
-
-// measureStreamSpace measures the session's space, if the app feeds streams of the session's type from its memory. It
-// tells the app how much the run may send, unless any Write fits.
-func (r *run) measureStreamSpace(c *conn) {
-	r.space, r.req.Sendable = nil, nil
-	if typ, _ := typeOf(r.req.Session); !c.types[typ].hasMemoryStream() {
-		return
-	}
-	stateBytes, collections := r.tx.StateBytes(), r.view.Collections()
-	r.pool.cfg.View(func(replica *store.Reader) {
-		r.space = new(handler.MeasureStreamSpace(replica, r.req.Session, stateBytes, collections))
-	})
-	if sendable := r.space.Sendable(); sendable < wire.StreamWriteBytesMax {
-		r.req.Sendable = &sendable
-	}
-}
-
-func (t *sessionType) hasMemoryStream() bool {
-	for _, s := range t.Streams {
-		if s.InMemory {
-			return true
-		}
-	}
-	return false
 }
 
 // LacksMemoryStream reports whether apps of the session's type are connected, and none of them declares a stream of

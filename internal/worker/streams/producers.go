@@ -2,7 +2,6 @@ package streams
 
 import (
 	"bytes"
-	"slices"
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -62,11 +61,6 @@ func (s *stream) isFedBy(task *wire.Timer) bool {
 	return strings.Contains(task.GetId().GetKey(), s.id) || bytes.Contains(task.GetPayload(), []byte(s.id))
 }
 
-// HasMemoryStream reports whether an app feeds one of the streams from its memory.
-func (t *Table) HasMemoryStream() bool {
-	return slices.ContainsFunc(t.streams, func(s *stream) bool { return s.record.GetInMemory() })
-}
-
 // CheckMemories marks the open streams for release that an app has fed from its memory, if the callback reports that no
 // app does that any longer for a stream of their name. It asks only once for each version of the connected apps.
 func (t *Table) CheckMemories(appsVersion uint64, isGone func(name string) bool) {
@@ -75,7 +69,7 @@ func (t *Table) CheckMemories(appsVersion uint64, isGone func(name string) bool)
 	}
 	t.appsVersion = appsVersion
 	for _, s := range t.streams {
-		if s.record.GetInMemory() && s.record.GetEnd() == nil && isGone(s.timer.GetId().GetName()) {
+		if isOpenInMemory(s.record) && isGone(s.timer.GetId().GetName()) {
 			s.releaseAs(endRebuilt)
 		}
 	}

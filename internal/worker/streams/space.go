@@ -8,8 +8,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A task waits for space without a time limit. The client of its stream cannot see why nothing arrives, so the stream
-// fails after SpaceWait, as it does if a message of the client finds no space.
+// The messages for a client count as items of the session, so a stream cannot go on in a session that is full. This file
+// makes sure that the client then learns why, also if the refused Write is not that of its own message:
+//
+//   - A task waits for space without a time limit, so its streams fail after SpaceWait.
+//   - An app cannot wait, if the Write has changed its memory. The streams of that memory close at once.
 
 // SpaceWait is how long the log may refuse the Writes for a stream because a quota, a budget or the session is full.
 const SpaceWait = 30 * time.Second
@@ -33,10 +36,8 @@ func (t *Table) NoteTaskRefused(task *wire.Timer, w *wire.Write, refusal *wire.E
 		return false
 	}
 	for _, s := range t.streams {
-		isSentTo := slices.ContainsFunc(w.GetCollections(), func(c *wire.CollectionChange) bool { return c.GetName() == s.listName })
-		if s.record.GetEnd() == nil && (isSentTo || s.isFedBy(task)) {
-			s.noSpace = &wire.StreamEnd{Reason: wire.StreamEnd_REASON_FAILED, Code: refusal.Code, Message: refusal.Message}
-			s.close = s.noSpace
+		if s.record.GetEnd() == nil && (s.isSentTo(w) || s.isFedBy(task)) {
+			s.closeForLackOfSpace(&wire.StreamEnd{Reason: wire.StreamEnd_REASON_FAILED, Code: refusal.Code, Message: refusal.Message})
 			hasFailed = true
 		}
 	}
@@ -51,4 +52,42 @@ func (t *Table) forgetEndedTasks(timers []*wire.Timer) {
 	maps.DeleteFunc(t.refusedSince, func(id taskID, _ time.Duration) bool {
 		return !slices.ContainsFunc(timers, func(timer *wire.Timer) bool { return timer.GetId().IsTask() && idOfTask(timer.GetId()) == id })
 	})
+}
+
+// NoteWriteRefused records that the log has refused a Write for lack of space. If the Write serves a stream from an app's
+// memory, the app loses that memory. NoteWriteRefused then marks all streams of the memory as lost with the refusal, and
+// reports whether there are any. The app would close them too, but it does not know the reason.
+func (t *Table) NoteWriteRefused(w *wire.Write, refusal *wire.Error) (hasLost bool) {
+	if !t.servesMemory(w) {
+		return false
+	}
+	for _, s := range t.streams {
+		if isOpenInMemory(s.record) {
+			s.closeForLackOfSpace(&wire.StreamEnd{
+				Reason:  endRebuilt.GetReason(),
+				Status:  endRebuilt.GetStatus(),
+				Code:    refusal.Code,
+				Message: refusal.Message,
+			})
+			hasLost = true
+		}
+	}
+	return hasLost
+}
+
+// servesMemory reports whether a Write opens a stream of an app's memory, takes a message from one, or sends to one.
+func (t *Table) servesMemory(w *wire.Write) bool {
+	return slices.ContainsFunc(w.GetTimers(), func(c *wire.TimerChange) bool { return isOpenInMemory(c.GetState().GetStream()) }) ||
+		slices.ContainsFunc(t.streams, func(s *stream) bool { return isOpenInMemory(s.record) && s.isSentTo(w) })
+}
+
+func isOpenInMemory(r *wire.StreamRecord) bool { return r.GetInMemory() && r.GetEnd() == nil }
+
+func (s *stream) isSentTo(w *wire.Write) bool {
+	return slices.ContainsFunc(w.GetCollections(), func(c *wire.CollectionChange) bool { return c.GetName() == s.listName })
+}
+
+func (s *stream) closeForLackOfSpace(end *wire.StreamEnd) {
+	s.noSpace = end
+	s.close = end
 }

@@ -60,9 +60,9 @@ type stream struct {
 	received    uint64        // the last piece that the client has acknowledged
 	// release, if set, means that the stream is to be released, and is its end if it is still open.
 	release *wire.StreamEnd
-	// close, if set, is the end with which the stream is to close because of its tasks; see producers.go and space.go.
+	// close, if set, is the end with which the stream is to close because of its producers; see producers.go and space.go.
 	close *wire.StreamEnd
-	// noSpace is set once a task of the stream has waited too long for space. The session's state does not show that, so
+	// noSpace is the stream's end if it closes for lack of space. The session's state does not show that, so
 	// each Update derives close from this field again.
 	noSpace *wire.StreamEnd
 	// savesSpace is set once the session has lacked space. Each piece is then deleted as soon as the client has it.

@@ -67,6 +67,8 @@ func (s *session) steps() (steps []string) {
 		switch {
 		case step.Release != nil:
 			steps = append(steps, fmt.Sprint(id, " ", step.Release.GetReason().Label()))
+		case step.Close != nil:
+			steps = append(steps, fmt.Sprint(id, " closes with ", step.Close.GetCode().Label()))
 		case step.TrimTo != 0:
 			steps = append(steps, fmt.Sprint(id, " trim ", step.TrimTo))
 		default:
@@ -186,6 +188,23 @@ func TestAbsenceDoesNotCountWhileTheLogIsDelayed(t *testing.T) {
 	wantSteps(t, s)
 	s.table.Expire(time.Hour+wire.StreamAbsenceMax, false)
 	wantSteps(t, s, "a lost")
+}
+
+func TestRefusedWriteOfAMemoryClosesAllItsStreams(t *testing.T) {
+	s := &session{}
+	s.set("a", &wire.StreamRecord{InMemory: true}, 1, 0)
+	s.set("b", &wire.StreamRecord{InMemory: true}, 1, 0)
+	s.set("c", &wire.StreamRecord{}, 1, 0)
+	refuseSend := func(id string) {
+		w := &wire.Write{Collections: []*wire.CollectionChange{{Name: wire.StreamList(id)}}}
+		s.table.NoteWriteRefused(w, wire.Errorf(wire.Code_QUOTA_EXCEEDED, "full"))
+	}
+	refuseSend("c")
+	wantSteps(t, s)
+	refuseSend("a")
+	wantSteps(t, s, "a closes with quota_exceeded", "b closes with quota_exceeded")
+	s.set("a", &wire.StreamRecord{InMemory: true, End: &wire.StreamEnd{}}, 1, 0)
+	wantSteps(t, s, "b closes with quota_exceeded")
 }
 
 func TestStreamFromMemoryIsLostWhenNoAppHasIt(t *testing.T) {

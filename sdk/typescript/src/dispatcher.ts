@@ -51,7 +51,7 @@ export function createRuntime(
   return {
     types: new Map(Object.entries(types)),
     cache: new StateCache(options.cacheBytes ?? 128 << 20),
-    memories: new Memories(options.memoryBytes ?? 512 << 20, log, clock),
+    memories: new Memories(options.memoryBytes ?? 512 << 20, log),
     clock,
     ticker: new Ticker(clock),
     log,

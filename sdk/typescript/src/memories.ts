@@ -1,4 +1,3 @@
-import type { Clock } from './clock.js'
 import { type LossReason, Memory, minBytes } from './memory.js'
 import type { FreeMessage } from './protocol.js'
 import type { Logger } from './serve.js'
@@ -46,7 +45,6 @@ export class Memories {
   constructor(
     readonly maxBytes: number,
     private readonly log: Logger,
-    private readonly clock: Clock,
   ) {
     this.#queues = new QueueBudget(maxBytes)
   }
@@ -130,7 +128,6 @@ export class Memories {
     const memory: Memory = new Memory({
       maxBytes: this.maxBytes,
       queues: this.#queues,
-      clock: this.clock,
       resized: bytes => {
         this.#bytes += bytes
         const half = this.maxBytes / 2

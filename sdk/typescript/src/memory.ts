@@ -1,4 +1,3 @@
-import type { Clock } from './clock.js'
 import type { RunMessage } from './protocol.js'
 import type { QueueBudget } from './streams/socket.js'
 import { Sockets } from './streams/sockets.js'
@@ -27,7 +26,6 @@ export interface Keeper {
   readonly maxBytes: number
   /** Bounds the queues of all sockets. */
   readonly queues: QueueBudget
-  readonly clock: Clock
   /** Is called with each change of `bytes`. */
   resized(bytes: number): void
   lost(reason: LossReason): void
@@ -118,7 +116,7 @@ export class Memory {
   set(value: unknown, version: string, sourceLength: number): void {
     this.discard()
     this.value = value
-    this.sockets = new Sockets(this.keeper.queues, this.keeper.clock, () => this.#room?.serveSockets())
+    this.sockets = new Sockets(this.keeper.queues, () => this.#room?.serveSockets())
     this.#versions = [version]
     this.#isBuilt = true
     this.#isExclusive = this.#room !== undefined

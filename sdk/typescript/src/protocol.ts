@@ -100,8 +100,6 @@ export interface RunMessage extends Work {
   format?: 'text' | 'bytes'
   /** The session's open streams. */
   streams?: StreamEntry[]
-  /** How many bytes the run may take from the sockets' queues. It is absent if the session has ample space. */
-  sendable?: number
   /** The number under which the node wants to learn the run's time. */
   account?: number
   isolate?: boolean

@@ -361,34 +361,37 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
     for (const flood of Object.entries(python ? floods : { ...floods, ...floodsWithMemory })) await start(flood)
   })
 
-  test('a document that fills its quota can still be loaded and made smaller', { skip: Boolean(python) }, async t => {
+  test('a document that fills its quota', { skip: Boolean(python) }, async t => {
     const cluster = await Cluster.start(t, app)
-    await cluster.baton('settings', 'set', 'identity-bytes=4MiB')
+    await cluster.baton('settings', 'set', 'identity-bytes=2MiB')
     const value = 'x'.repeat(50_000)
-    async function load(user) {
-      const stream = cluster.page('document:full', user).stream('sync')
+    const isFull = { code: 'quota_exceeded' }
+    async function load(page) {
+      const stream = page.stream('sync')
       const messages = stream[Symbol.asyncIterator]()
-      const { length } = (await messages.next()).value
-      const edit = async (key, value) => {
-        await stream.send({ key, value })
-        assert.equal((await messages.next()).value, key)
-      }
-      return { entries: length / value.length, edit }
+      const read = async () => (await messages.next()).value
+      return { stream, read, entries: (await read()).length / value.length }
     }
 
-    const writer = await load('ada')
-    let entries = 0
-    await assert.rejects(
-      async () => {
-        for (; ; entries++) await writer.edit(`${entries}`, value)
-      },
-      { code: 'quota_exceeded' },
-    )
-    assert.ok(entries > 60, `only ${entries} entries fit`)
-    const tabs = await Promise.all(['ada', 'bob', 'cy', 'di', 'ed', 'flo'].map(load))
-    for (const tab of tabs) assert.equal(tab.entries, entries)
-    await tabs[0].edit('0', undefined)
-    await tabs[1].edit('again', value)
+    for (const [name, isLate] of Object.entries({ immediately: false, later: true })) {
+      await t.test(`tells its tabs so, and a call frees it, if its library applies edits ${name}`, async () => {
+        const page = cluster.page(`document:${name}`)
+        const writer = await load(page)
+        const bystander = await load(cluster.page(`document:${name}`, 'bob'))
+        let entries = 0
+        await assert.rejects(async () => {
+          for (; ; entries++) {
+            await writer.stream.send({ key: `${entries}`, value, isLate })
+            await writer.read()
+          }
+        }, isFull)
+        assert.ok(entries >= 40, `only ${entries} entries fit`)
+        await assert.rejects(bystander.read(), isFull)
+        await assert.rejects(load(page), isFull)
+        await page.call('keep', 10)
+        assert.equal((await load(page)).entries, 10)
+      })
+    }
   })
 
   test('through faults', async t => {

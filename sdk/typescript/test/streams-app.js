@@ -142,7 +142,7 @@ const board = defineSession({
   queries: { state: view => view.state },
 })
 
-// A document in memory. A tab gets all of it when its stream opens, and can then add and delete entries.
+// A document in memory. A tab gets all of it when its stream opens, and can then add entries.
 const document = defineSession({
   ttlSeconds: 3600,
   ...logins,
@@ -153,20 +153,33 @@ const document = defineSession({
       page = await view.entries.read({ after: [...entries.keys()].at(-1) })
       for (const { key, value } of page.items) entries.set(key, value)
     }
-    return entries
+    return { entries, changed: [] }
   },
-  saveMemory() {},
+  saveMemory({ memory, entries }) {
+    for (const key of memory.changed.splice(0)) {
+      if (memory.entries.has(key)) entries.set(key, memory.entries.get(key))
+      else entries.delete(key)
+    }
+  },
   streams: {
     sync: {
       inMemory: true,
-      open: (tx, s) => s.send([...tx.memory.values()].join('')),
-      message(tx, s, { key, value }) {
-        for (const entries of [tx.memory, tx.entries]) {
-          if (value) entries.set(key, value)
-          else entries.delete(key)
+      open: (tx, s) => s.send([...tx.memory.entries.values()].join('')),
+      message({ memory }, { socket }, { key, value, isLate }) {
+        const edit = () => {
+          memory.entries.set(key, value)
+          memory.changed.push(key)
+          socket.send(key)
         }
-        s.send(key)
+        if (isLate) setTimeout(edit)
+        else edit()
       },
+    },
+  },
+  calls: {
+    keep({ memory }, count) {
+      memory.changed.push(...[...memory.entries.keys()].slice(count))
+      for (const key of memory.changed) memory.entries.delete(key)
     },
   },
 })

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AppError, defineSession, list, shape, task } from 'baton-sdk'
 import { z } from 'zod'
-import { realClock } from '../dist/clock.js'
 import { connectApp } from './peer.js'
 
 const entry = (id, fields) => ({ id, name: 'talk', member: 'ada', tab: '~1', sent: 0, backlog: 0, ...fields })
@@ -240,8 +239,6 @@ class SocketNode {
   open = new Map()
   committed = new Map()
   version = 'v0'
-  /** The field `sendable` of each run. */
-  sendable = undefined
   #labels = 0
 
   static async start(t, more, options) {
@@ -272,7 +269,7 @@ class SocketNode {
   async run(kind, name, fields, isDropped = false) {
     const next = `v${++this.#labels}`
     const run = { kind, epoch: '1', state: {}, version: this.version, next, request: next, ...fields }
-    this.peer.send(this.peer.run(name, { ...run, streams: [...this.open.values()], sendable: this.sendable }))
+    this.peer.send(this.peer.run(name, { ...run, streams: [...this.open.values()] }))
     let result
     while ((result = await this.peer.receive()).type === 'call') this.hasCall = true
     if (result.error || isDropped) return result
@@ -359,24 +356,6 @@ test('a long message goes in parts, and a stream with a backlog delays no other'
       assert.ok(Buffer.byteLength(JSON.stringify(await node.serveCall())) < 3 << 20)
     assert.deepEqual(node.messagesOf(id), messages)
   }
-})
-
-test('a run takes no more than fits into the session, and a socket waits for space only so long', async t => {
-  let now = 0
-  const node = await SocketNode.start(t, {}, { clock: { ...realClock, now: () => now } })
-  node.sendable = 200_000
-  node.sockets.get('a').send('x'.repeat(1 << 20))
-  assert.equal((await node.serveCall()).streams.length, 3)
-
-  node.sendable = 1000
-  node.sockets.get('b').send('short')
-  await node.serveCall()
-  assert.deepEqual([node.committed.get('a').length, node.messagesOf('b')], [3, ['short']])
-  now += 29_000
-  assert.equal((await node.serveCall()).streams, undefined)
-  now += 1000
-  const { streams } = await node.serveCall()
-  assert.deepEqual([streams.map(({ error }) => error.code), [...node.open.keys()]], [['no_space'], ['b']])
 })
 
 test('a queue that overflows closes its stream', async t => {

@@ -113,7 +113,7 @@ export class RunStreams {
     const { memory, run } = this
     // A handler that has left the memory alone takes no parts. Otherwise a refusal of its result would cost the memory.
     if (!memory?.sockets || !(memory.isChanged || run.kind === 'load' || run.kind === 'save')) return
-    this.#outputs = memory.sockets.select(this.#open, run.sendable)
+    this.#outputs = memory.sockets.select(this.#open)
     if (this.#outputs.length > 0) memory.change()
   }
 
@@ -125,7 +125,7 @@ export class RunStreams {
     if (run.stream?.end) memory?.sockets?.delete(run.stream.id)
     // If each save filled its result, the room's runs would otherwise repeat for ever.
     const mustSend = run.kind === 'load'
-    if (this.#outputs.length > 0) drain(this.#outputs, this.operations, measure(), mustSend, run.sendable)
+    if (this.#outputs.length > 0) drain(this.#outputs, this.operations, measure(), mustSend)
     return this.operations.encode()
   }
 

@@ -10,11 +10,10 @@
 // 4. A run that takes parts calls saveMemory, and takes only those that were queued before that call began. So the commit that
 //    carries an acknowledgement also stores the edit, however late the library has applied it. So does each run that
 //    passes a client's message to the memory, because Baton itself acknowledges that message.
-import type { Clock } from '../clock.js'
 import type { StreamEntry } from '../protocol.js'
 import { type Closing, maxExpandedBytes, type Operations } from './operations.js'
 import { encodePayload } from './payload.js'
-import { memoryLost, type Part, type QueueBudget, Socket } from './socket.js'
+import { memoryLost, type QueueBudget, Socket } from './socket.js'
 
 /** The size of a result: the bytes of its JSON, and its changes of items. Each part of a message is an item too. */
 export interface Size {
@@ -44,29 +43,17 @@ const partOverheadBytes = 128
 /** The bounds of the delay after which a stream that is held back is tried again. */
 const minDelayMs = 5
 const maxDelayMs = 1000
-/** A socket waits so long for space in its session, as the nodes do for a message of an ordinary stream. */
-const spaceWaitMs = 30_000
-
-const noSpace: Closing = {
-  error: { code: 'no_space', message: "the session's quota or limits have left no space for a message" },
-}
-
-/** Returns what a part adds to the session's items, at most. */
-const costOf = ({ payload }: Part) => payload.bytes + partOverheadBytes
 
 /** The sockets of one value of a memory, by the id of their stream. */
 export class Sockets {
   readonly #all = new Map<string, Socket>()
-  /** The sockets that wait for their client or for space, each with the delay before the next try. */
+  /** The sockets that wait for their client, each with the delay before the next try. */
   readonly #held = new Map<Socket, number>()
-  /** The time since which the next part of a socket has not fitted into the session. */
-  readonly #withoutSpaceSince = new WeakMap<Socket, number>()
   #isDiscarded = false
 
   /** `onOutput` is called whenever `delayMs` may have fallen. */
   constructor(
     private readonly budget: QueueBudget,
-    private readonly clock: Clock,
     private readonly onOutput: () => void,
   ) {}
 
@@ -119,18 +106,14 @@ export class Sockets {
     this.#all.clear()
   }
 
-  /**
-   * Returns what the queues have now for the clients that are not behind. The other sockets are held back, and so are those whose
-   * next part exceeds the `sendable` bytes for which the session has space.
-   */
-  select(openStreams: ReadonlyMap<string, StreamEntry>, sendable = Infinity): Output[] {
+  /** Returns what the queues have now for the clients that are not behind. The other sockets are held back. */
+  select(openStreams: ReadonlyMap<string, StreamEntry>): Output[] {
     const high = Math.min(backlogHigh, sessionBacklogHigh / openStreams.size)
     const outputs: Output[] = []
     for (const [id, socket] of this.#all) {
-      const backlog = openStreams.get(id)?.backlog ?? 0
-      const waitsForSpace = this.#waitsForSpace(socket, sendable)
       const { partCount, closing } = socket
-      if (partCount > 0 && (backlog > high || waitsForSpace)) {
+      const backlog = openStreams.get(id)?.backlog ?? 0
+      if (partCount > 0 && backlog > high) {
         this.#held.set(socket, Math.min(2 * (this.#held.get(socket) ?? 0) || minDelayMs, maxDelayMs))
         continue
       }
@@ -141,19 +124,6 @@ export class Sockets {
     return outputs.sort((a, b) => a.socket.cost - b.socket.cost)
   }
 
-  /** Reports whether the next part of a socket must wait for space. A socket that has waited too long is aborted instead. */
-  #waitsForSpace(socket: Socket, sendable: number): boolean {
-    if (!socket.nextPart || costOf(socket.nextPart) <= sendable) {
-      this.#withoutSpaceSince.delete(socket)
-      return false
-    }
-    const since = this.#withoutSpaceSince.get(socket) ?? this.clock.now()
-    this.#withoutSpaceSince.set(socket, since)
-    if (this.clock.now() - since < spaceWaitMs) return true
-    socket.abort(noSpace)
-    return false
-  }
-
   #markClosed(socket: Socket): void {
     socket.markClosed()
     this.#held.delete(socket)
@@ -162,20 +132,10 @@ export class Sockets {
 
 /**
  * Moves what fits of the outputs into a run's operations. `used` is the size of the rest of the run's result. With `mustSend`, the
- * first part fits in any case. `sendable` is as for `select`.
+ * first part fits in any case.
  */
-export function drain(
-  outputs: Output[],
-  operations: Operations,
-  used: Size,
-  mustSend: boolean,
-  sendable = Infinity,
-): void {
-  const free = {
-    bytes: fullResult.bytes - used.bytes,
-    items: fullResult.items - used.items,
-    space: sendable - used.bytes,
-  }
+export function drain(outputs: Output[], operations: Operations, used: Size, mustSend: boolean): void {
+  const free = { bytes: fullResult.bytes - used.bytes, items: fullResult.items - used.items }
   for (const output of outputs) {
     const { id, socket, closing } = output
     moveParts(output, operations, free, mustSend)
@@ -186,7 +146,7 @@ export function drain(
 }
 
 /** Moves parts of about `maxBytes`, as long as the run's operations fit into `free`. */
-function moveParts(output: Output, operations: Operations, free: Size & { space: number }, mustSend: boolean): void {
+function moveParts(output: Output, operations: Operations, free: Size, mustSend: boolean): void {
   const { id, socket, partCount, maxBytes } = output
   for (let i = 0, moved = 0; i < partCount && socket.nextPart && moved < maxBytes; i++) {
     const { payload, part } = socket.nextPart
@@ -194,8 +154,7 @@ function moveParts(output: Output, operations: Operations, free: Size & { space:
     const fits =
       operations.sends < free.items &&
       operations.encodedBytes + encodedBytes <= free.bytes &&
-      operations.expandedBytes + payload.bytes <= maxExpandedBytes / 2 &&
-      operations.expandedBytes + operations.sends * partOverheadBytes + costOf(socket.nextPart) <= free.space
+      operations.expandedBytes + payload.bytes <= maxExpandedBytes / 2
     if (!fits && !(mustSend && operations.sends === 0)) return
     operations.send(id, payload, part)
     socket.shift()

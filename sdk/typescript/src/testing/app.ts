@@ -40,11 +40,10 @@ export class LocalApp {
       clock: host.clock,
     })
     // Memories also log warnings, which have no exception.
-    const memories = new Memories(
-      runtime.memories.maxBytes,
-      { info() {}, error: (_, thrown) => thrown === undefined || host.onFailure(thrown) },
-      runtime.clock,
-    )
+    const memories = new Memories(runtime.memories.maxBytes, {
+      info() {},
+      error: (_, thrown) => thrown === undefined || host.onFailure(thrown),
+    })
     this.#runtime = { ...runtime, memories, onRoomError: thrown => host.onFailure(thrown) }
     this.hello = encodeHello(runtime.types, 'test', '')
     const outbox = { send: (message: string) => this.#send(message), async written() {} }
