@@ -54,13 +54,10 @@ func (t *Table) forgetEndedTasks(timers []*wire.Timer) {
 	})
 }
 
-// NoteWriteRefused records that the log has refused a Write for lack of space. If the Write serves a stream from an app's
-// memory, the app loses that memory. NoteWriteRefused then marks all streams of the memory as lost with the refusal, and
-// reports whether there are any. The app would close them too, but it does not know the reason.
-func (t *Table) NoteWriteRefused(w *wire.Write, refusal *wire.Error) (hasLost bool) {
-	if !t.servesMemory(w) {
-		return false
-	}
+// NoteMemoryRefused records that a change of an app's memory has met a limit, so that the app loses the memory. It marks
+// all streams of the memory as lost with the refusal, and reports whether there are any. The app would close them too,
+// but it does not know the reason.
+func (t *Table) NoteMemoryRefused(refusal *wire.Error) (hasLost bool) {
 	for _, s := range t.streams {
 		if isOpenInMemory(s.record) {
 			s.closeForLackOfSpace(&wire.StreamEnd{
@@ -75,8 +72,14 @@ func (t *Table) NoteWriteRefused(w *wire.Write, refusal *wire.Error) (hasLost bo
 	return hasLost
 }
 
-// servesMemory reports whether a Write opens a stream of an app's memory, takes a message from one, or sends to one.
-func (t *Table) servesMemory(w *wire.Write) bool {
+// IsClosingForLackOfSpace reports whether a stream is marked for that. The caller must then run Steps before any handler,
+// or an app would close the streams of its memory first.
+func (t *Table) IsClosingForLackOfSpace() bool {
+	return slices.ContainsFunc(t.streams, func(s *stream) bool { return s.noSpace != nil && s.close != nil })
+}
+
+// ServesMemory reports whether a Write opens a stream of an app's memory, takes a message from one, or sends to one.
+func (t *Table) ServesMemory(w *wire.Write) bool {
 	return slices.ContainsFunc(w.GetTimers(), func(c *wire.TimerChange) bool { return isOpenInMemory(c.GetState().GetStream()) }) ||
 		slices.ContainsFunc(t.streams, func(s *stream) bool { return isOpenInMemory(s.record) && s.isSentTo(w) })
 }

@@ -197,7 +197,9 @@ func TestRefusedWriteOfAMemoryClosesAllItsStreams(t *testing.T) {
 	s.set("c", &wire.StreamRecord{}, 1, 0)
 	refuseSend := func(id string) {
 		w := &wire.Write{Collections: []*wire.CollectionChange{{Name: wire.StreamList(id)}}}
-		s.table.NoteWriteRefused(w, wire.Errorf(wire.Code_QUOTA_EXCEEDED, "full"))
+		if s.table.ServesMemory(w) {
+			s.table.NoteMemoryRefused(wire.Errorf(wire.Code_QUOTA_EXCEEDED, "full"))
+		}
 	}
 	refuseSend("c")
 	wantSteps(t, s)

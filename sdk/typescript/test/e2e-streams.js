@@ -370,8 +370,19 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
       const stream = page.stream('sync')
       const messages = stream[Symbol.asyncIterator]()
       const read = async () => (await messages.next()).value
+      await stream.send({})
       return { stream, read, entries: (await read()).length / value.length }
     }
+
+    await t.test('tells its tabs if the state is too large for an edit that is applied later', async () => {
+      const { stream, read } = await load(cluster.page('document:notes'))
+      await assert.rejects(
+        async () => {
+          for (; ; await read()) await stream.send({ key: 'note', value, isLate: true })
+        },
+        { code: 'value_too_large' },
+      )
+    })
 
     for (const [name, isLate] of Object.entries({ immediately: false, later: true })) {
       await t.test(`tells its tabs so, and a call frees it, if its library applies edits ${name}`, async () => {
@@ -387,7 +398,8 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
         }, isFull)
         assert.ok(entries >= 40, `only ${entries} entries fit`)
         await assert.rejects(bystander.read(), isFull)
-        await assert.rejects(load(page), isFull)
+        // The rest of the document waits in the app, whose next run must not close the stream first.
+        for (let i = 0; i < 5; i++) await assert.rejects(load(page), isFull)
         await page.call('keep', 10)
         assert.equal((await load(page)).entries, 10)
       })

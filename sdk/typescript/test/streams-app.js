@@ -142,10 +142,11 @@ const board = defineSession({
   queries: { state: view => view.state },
 })
 
-// A document in memory. A tab gets all of it when its stream opens, and can then add entries.
+// A document in memory. A tab can load all of it, and add entries. Each entry `note` is appended to the state.
 const document = defineSession({
   ttlSeconds: 3600,
   ...logins,
+  state: { note: '' },
   collections: { entries: map() },
   async memory(view) {
     const entries = new Map()
@@ -155,17 +156,18 @@ const document = defineSession({
     }
     return { entries, changed: [] }
   },
-  saveMemory({ memory, entries }) {
+  saveMemory({ memory, state, entries }) {
     for (const key of memory.changed.splice(0)) {
-      if (memory.entries.has(key)) entries.set(key, memory.entries.get(key))
+      if (key === 'note') state.note += memory.entries.get(key)
+      else if (memory.entries.has(key)) entries.set(key, memory.entries.get(key))
       else entries.delete(key)
     }
   },
   streams: {
     sync: {
       inMemory: true,
-      open: (tx, s) => s.send([...tx.memory.entries.values()].join('')),
       message({ memory }, { socket }, { key, value, isLate }) {
+        if (!key) return socket.send([...memory.entries.values()].join(''))
         const edit = () => {
           memory.entries.set(key, value)
           memory.changed.push(key)
