@@ -21,7 +21,7 @@ export {
   type WriteOptions,
 } from './client/session.js'
 export type { Presence, Sender } from './client/signals.js'
-export type { Stream } from './client/stream.js'
+export type { SessionWebSocket, Stream } from './client/stream.js'
 export type {
   Arguments,
   Calls,

@@ -10,7 +10,7 @@ import type { Login } from './login.js'
 import { type Membership, Page } from './page.js'
 import type { Presence, Sender } from './signals.js'
 import type { Starts } from './starts.js'
-import { Stream } from './stream.js'
+import { type SessionWebSocket, Stream } from './stream.js'
 import { StreamLink } from './stream-link.js'
 import { StreamWebSocket } from './stream-websocket.js'
 import type { Limit } from './time.js'
@@ -385,7 +385,7 @@ export class Session<T extends AnyType = AnyType> {
   webSocket<Name extends keyof Streams<T> & string>(
     name: Name,
     ...[argument, options = {}]: StreamArguments<Streams<T>[Name], RequestOptions>
-  ): WebSocket {
+  ): SessionWebSocket {
     return new StreamWebSocket(this.#openStream(name, argument, options)) as WebSocket
   }
 

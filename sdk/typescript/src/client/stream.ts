@@ -1,4 +1,5 @@
 import { toBytes, toText } from './bytes.js'
+import type { BatonError } from './errors.js'
 import type { StreamLink } from './stream-link.js'
 import { binary, json, text } from './stream-pieces.js'
 import { copyBytes, decodeReply, encodeJSON, isBinary } from './values.js'
@@ -74,4 +75,12 @@ export class Stream<In = any, Out = any> implements AsyncIterable<Out> {
       void this.close()
     }
   }
+}
+
+/** The type CloseEvent, which the types of Node.js do not declare under that name. */
+type WebSocketCloseEvent = Parameters<NonNullable<WebSocket['onclose']>>[0]
+
+/** The result of `session.webSocket`. Its event `close` also has the error with which the stream has ended, if there is one. */
+export interface SessionWebSocket extends WebSocket {
+  onclose: ((this: WebSocket, event: WebSocketCloseEvent & { readonly error?: BatonError }) => any) | null
 }
