@@ -19,12 +19,21 @@ import (
 // expectService fails the test unless all witnesses are served through via for twice the documented time.
 func (s *stage) expectService(j *jury, via *machine) {
 	s.t.Helper()
-	failures, longest := j.demandService(pathsVia(via), 2*s.serviceTime())
+	s.expectServiceOn(j, pathsVia(via))
+}
+
+func (s *stage) expectServiceOn(j *jury, paths []writePath) {
+	s.t.Helper()
+	failures, longest := j.demandService(paths, 2*s.serviceTime())
 	for _, failure := range failures {
 		s.t.Error(failure)
 	}
 	s.t.Logf("the longest wait was %v", longest)
 }
+
+// brokenLinkNoticedWithin is the documented time that a back end's call waits longer if it needs a broken link between two
+// followers.
+const brokenLinkNoticedWithin = 10 * time.Second
 
 func (s *stage) seatedJury() *jury {
 	j := s.newJury(s.c)
@@ -161,7 +170,17 @@ func TestLeaderWithTooFewCallersHandsOver(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		before := s.status()
 		s.net.setRules(map[dial]bool{{m[1].ip, m[0].mgmt()}: true, {m[2].ip, m[0].mgmt()}: true})
-		s.expectService(j, m[1])
+		// After the handover the former leader is a follower that the back end's node cannot dial. It may still own its
+		// witness, and that of the voter that is down.
+		paths := pathsVia(m[1])
+		callDirectly := paths[1].write
+		paths[1].write = func(ctx context.Context, wit witness) error {
+			if wit.home == m[0] || wit.home == m[4] {
+				ctx = s.c.within(s.serviceTime() + brokenLinkNoticedWithin)
+			}
+			return callDirectly(ctx, wit)
+		}
+		s.expectServiceOn(j, paths)
 		observer := s.adminOf(m[3])
 		defer func() { _ = observer.Close() }()
 		after := s.statusAt(observer)
@@ -234,7 +253,6 @@ func TestTunnel(t *testing.T) {
 // Two followers cannot connect to each other, and both keep their sessions. The calls of a back end on one of them reach
 // the sessions of the other through the leader.
 func TestBackEndBehindABrokenLink(t *testing.T) {
-	const noticedWithin = 10 * time.Second // as documented
 	for _, newOnly := range []bool{false, true} {
 		t.Run(fmt.Sprint("newOnly=", newOnly), func(t *testing.T) {
 			sceneOfVoters(t, 3, func(s *stage) {
@@ -246,7 +264,7 @@ func TestBackEndBehindABrokenLink(t *testing.T) {
 					s.net.resetStreams(caller.ip, owner.ip)
 				}
 				backEnd, wit := pathsVia(caller)[1], j.witnesses[slices.Index(s.machines, owner)]
-				rig.Must(t, backEnd.write(s.c.within(s.serviceTime()+noticedWithin), wit))
+				rig.Must(t, backEnd.write(s.c.within(s.serviceTime()+brokenLinkNoticedWithin), wit))
 				s.expectService(j, caller)
 				s.net.heal()
 				s.healthy()
