@@ -154,7 +154,7 @@ type JoinOptions struct {
 }
 
 // Join attaches to a session without its secret, as the user that ClientConfig.Credentials names. The session's type
-// decides what the user may do: see server.SessionType, or authorize in an app. The Session has no Secret.
+// decides what the user may do: see handlers.SessionType, or authorize in an app. The Session has no Secret.
 //
 // Join fails with NOT_AUTHORISED if the credentials name no user, with PERMISSION_DENIED if the type refuses the user, or
 // lets the user only listen and o.Listen is not set, and with the errors for a missing session. It retries while no app

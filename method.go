@@ -14,8 +14,8 @@ type Caller interface {
 }
 
 // TypedMethod is a method's name with the types of its request and response. Declare it with
-// [Method] in a package that clients and servers import, and serve it with server.Handle or
-// server.HandleRead.
+// [Method] in a package that clients and servers import, and serve it with handlers.Handle or
+// handlers.HandleRead.
 //
 // A value that cannot be encoded or decoded is an error with [CodeBadPayload].
 type TypedMethod[Req, Res any] struct {
@@ -64,13 +64,13 @@ func (m TypedMethod[Req, Res]) decodeResponse(reply Reply, err error) (Res, erro
 	return codec.Decode[Res](m.codec, reply.Payload, "response", m.name)
 }
 
-// Sender sends messages to sessions. A *server.Tx is a Sender.
+// Sender sends messages to sessions. A *handlers.Tx is a Sender.
 type Sender interface {
 	Send(session, method string, payload []byte) error
 }
 
 // Send sends a message from a handler, which runs the method on another session; see
-// server.Tx.Send. The response is discarded.
+// handlers.Tx.Send. The response is discarded.
 func (m TypedMethod[Req, Res]) Send(tx Sender, session string, req Req) error {
 	payload, err := codec.EncodeStored(m.codec, req, "request", m.name)
 	if err != nil {

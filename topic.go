@@ -23,12 +23,12 @@ func Topic[T any](name string) TypedTopic[T] {
 // WithCodec returns the topic with another encoding, such as [Protobuf].
 func (t TypedTopic[T]) WithCodec(c Codec) TypedTopic[T] { return TypedTopic[T]{t.name, c} }
 
-// Pusher sends pushes to the clients of a session. A *server.Tx is a Pusher.
+// Pusher sends pushes to the clients of a session. A *handlers.Tx is a Pusher.
 type Pusher interface {
 	Push(payload []byte) error
 }
 
-// Push sends v from a handler to its session's clients; see server.Tx.Push.
+// Push sends v from a handler to its session's clients; see handlers.Tx.Push.
 func (t TypedTopic[T]) Push(tx Pusher, v T) error {
 	value, err := codec.Encode(t.codec, v, "push", t.name)
 	if err != nil {

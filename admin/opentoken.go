@@ -17,10 +17,10 @@ const (
 type OpenTokenRequest struct {
 	// Session is the id of the session that the token opens. Empty: a random one, in a cell that is up.
 	Session string `json:"session,omitempty"`
-	// Identity is the name of the user that gets the token; see server.Identity.
+	// Identity is the name of the user that gets the token; see handlers.Identity.
 	Identity string `json:"identity,omitempty"`
 	// Permission is the most that the token's client may do: listen, call, close or internal.
-	// Empty: the default of server.Identity. A token for listen or call cannot open the session.
+	// Empty: the default of handlers.Identity. A token for listen or call cannot open the session.
 	Permission string `json:"permission,omitempty"`
 	// LifeUS is how long the token is valid, in microseconds. 0: OpenTokenLife.
 	LifeUS int64 `json:"life_us,omitempty"`

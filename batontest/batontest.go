@@ -24,10 +24,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/memcluster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -41,7 +41,7 @@ type Cluster struct {
 // Run starts a cluster, calls test, and stops the cluster. It calls newMux whenever a node starts, so
 // that a crash loses the memory of that node's Mux. Warnings and errors of the nodes go to the test's
 // output.
-func Run(t *testing.T, newMux func() *server.Mux, test func(t *testing.T, c *Cluster)) {
+func Run(t *testing.T, newMux func() *handlers.Mux, test func(t *testing.T, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(newMux, t.Output())

@@ -15,6 +15,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/server"
 )
@@ -26,16 +27,16 @@ var (
 	total  = baton.Method[none, int]("total")
 	run    = baton.Method[string, none]("run")
 	events = baton.Topic[string]("events")
-	sum    = server.Key[int]("sum")
+	sum    = handlers.Key[int]("sum")
 )
 
 // counter returns an application that adds up numbers, and whose method run calls f.
-func counter(f func(tx *server.Tx, arg string) error, more ...func(*server.Mux)) func() *server.Mux {
-	return func() *server.Mux {
-		mux := server.NewMux()
-		server.Handle(mux, add, func(tx *server.Tx, n int) (int, error) { return sum.Update(tx, func(s int) int { return s + n }) })
-		server.HandleRead(mux, total, func(v *server.View, _ none) (int, error) { return sum.Get(v) })
-		server.Handle(mux, run, func(tx *server.Tx, arg string) (none, error) { return none{}, f(tx, arg) })
+func counter(f func(tx *handlers.Tx, arg string) error, more ...func(*handlers.Mux)) func() *handlers.Mux {
+	return func() *handlers.Mux {
+		mux := handlers.NewMux()
+		handlers.Handle(mux, add, func(tx *handlers.Tx, n int) (int, error) { return sum.Update(tx, func(s int) int { return s + n }) })
+		handlers.HandleRead(mux, total, func(v *handlers.View, _ none) (int, error) { return sum.Get(v) })
+		handlers.Handle(mux, run, func(tx *handlers.Tx, arg string) (none, error) { return none{}, f(tx, arg) })
 		for _, register := range more {
 			register(mux)
 		}
@@ -51,7 +52,7 @@ func want[T any](t *testing.T, what string, got, want T) {
 }
 
 func TestRollbackAndLimits(t *testing.T) {
-	app := counter(func(tx *server.Tx, arg string) error {
+	app := counter(func(tx *handlers.Tx, arg string) error {
 		_, _ = sum.Set(tx, 99), events.Push(tx, "never")
 		switch arg {
 		case "large":
@@ -76,9 +77,9 @@ func TestRollbackAndLimits(t *testing.T) {
 
 func TestMoveAndCrash(t *testing.T) {
 	var resumed []bool
-	app := counter(func(tx *server.Tx, _ string) error { return events.Push(tx, tx.Identity().Name) }, func(mux *server.Mux) {
-		server.HandleLiveState(mux, server.LiveHooks[[]byte]{
-			Freeze: func(string, server.Fence) ([]byte, error) { return []byte("live"), nil },
+	app := counter(func(tx *handlers.Tx, _ string) error { return events.Push(tx, tx.Identity().Name) }, func(mux *handlers.Mux) {
+		handlers.HandleLiveState(mux, handlers.LiveHooks[[]byte]{
+			Freeze: func(string, handlers.Fence) ([]byte, error) { return []byte("live"), nil },
 			Resume: func(_ string, _ uint64, live []byte, ok bool) {
 				resumed = append(resumed, ok && string(live) == "live")
 			},
@@ -104,14 +105,14 @@ func TestAlarmsAndExpiry(t *testing.T) {
 	const month = 30 * 24 * time.Hour
 	var runs []time.Time
 	var expired int
-	app := counter(func(tx *server.Tx, _ string) error { return tx.SetAlarm("a", time.Now().Add(month), nil) }, func(mux *server.Mux) {
-		mux.OnAlarm(func(tx *server.Tx, _ string, _ []byte) error {
+	app := counter(func(tx *handlers.Tx, _ string) error { return tx.SetAlarm("a", time.Now().Add(month), nil) }, func(mux *handlers.Mux) {
+		mux.OnAlarm(func(tx *handlers.Tx, _ string, _ []byte) error {
 			if runs = append(runs, time.Now()); len(runs) < 4 {
 				return errors.New("not yet")
 			}
 			return sum.Set(tx, 7)
 		})
-		mux.OnExpiry(func(tx *server.Tx) (err error) {
+		mux.OnExpiry(func(tx *handlers.Tx) (err error) {
 			expired, err = sum.Get(tx)
 			return err
 		})
@@ -142,7 +143,7 @@ func TestTasks(t *testing.T) {
 		_, _ = io.WriteString(w, r.FormValue("n"))
 	}))
 	var attempts atomic.Int32
-	fetch := func(t *server.TaskCtx, _ none) (n int, err error) {
+	fetch := func(t *handlers.TaskCtx, _ none) (n int, err error) {
 		attempts.Add(1)
 		for _, err = t.Resume(&n); n < 6 && err == nil; n++ {
 			req, _ := http.NewRequestWithContext(t, "GET", fmt.Sprint("https://service.example/?n=", n), nil)
@@ -159,12 +160,12 @@ func TestTasks(t *testing.T) {
 		return n, err
 	}
 	start := baton.Method[none, none]("start")
-	app := counter(nil, func(mux *server.Mux) {
-		work := server.Task(mux, "work", fetch, func(tx *server.Tx, n int, err error) error {
+	app := counter(nil, func(mux *handlers.Mux) {
+		work := handlers.Task(mux, "work", fetch, func(tx *handlers.Tx, n int, err error) error {
 			_, failure := sum.Update(tx, func(s int) int { return s + n })
 			return errors.Join(err, failure)
 		})
-		server.Handle(mux, start, func(tx *server.Tx, _ none) (none, error) { return none{}, work.Start(tx, none{}) })
+		handlers.Handle(mux, start, func(tx *handlers.Tx, _ none) (none, error) { return none{}, work.Start(tx, none{}) })
 	})
 	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
 		s, output := c.Open("", baton.OpenOptions{}), baton.TaskOutput[string]("work")
@@ -183,10 +184,10 @@ func TestTasks(t *testing.T) {
 }
 
 func TestMessagesAndRooms(t *testing.T) {
-	app := counter(func(tx *server.Tx, to string) error { return add.Send(tx, to, 5) }, func(mux *server.Mux) {
-		mux.OnJoin(func(tx *server.Tx, m server.Member) error { return events.Push(tx, "+"+m.Identity) })
-		mux.OnLeave(func(tx *server.Tx, m server.Member) error { return events.Push(tx, "-"+m.Identity) })
-		mux.OnUndeliverable(func(tx *server.Tx, m server.Message, _ error) error { return events.Push(tx, "no "+m.To) })
+	app := counter(func(tx *handlers.Tx, to string) error { return add.Send(tx, to, 5) }, func(mux *handlers.Mux) {
+		mux.OnJoin(func(tx *handlers.Tx, m handlers.Member) error { return events.Push(tx, "+"+m.Identity) })
+		mux.OnLeave(func(tx *handlers.Tx, m handlers.Member) error { return events.Push(tx, "-"+m.Identity) })
+		mux.OnUndeliverable(func(tx *handlers.Tx, m handlers.Message, _ error) error { return events.Push(tx, "no "+m.To) })
 	})
 	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) {
 		ada, other := c.Open("ada", baton.OpenOptions{Shared: true}), c.Open("", baton.OpenOptions{})
@@ -208,7 +209,7 @@ func TestMessagesAndRooms(t *testing.T) {
 // TestBackEndFollowsFailover: a node's call does not wait for the timeout of its attempt at a dead owner.
 func TestBackEndFollowsFailover(t *testing.T) {
 	var runs atomic.Int32
-	app := counter(func(tx *server.Tx, _ string) error {
+	app := counter(func(tx *handlers.Tx, _ string) error {
 		if runs.Add(1) == 1 {
 			<-tx.Context().Done()
 		}
@@ -246,14 +247,14 @@ func TestLostResultsRepeatNoCall(t *testing.T) {
 }
 
 func TestLogin(t *testing.T) {
-	ban := func(tx *server.Tx, user string) error { return errors.Join(tx.Put(user, nil), tx.Expel(user)) }
-	newMux := counter(ban, func(mux *server.Mux) {
-		mux.HandleType("room:", server.SessionType{
+	ban := func(tx *handlers.Tx, user string) error { return errors.Join(tx.Put(user, nil), tx.Expel(user)) }
+	newMux := counter(ban, func(mux *handlers.Mux) {
+		mux.HandleType("room:", handlers.SessionType{
 			TTL: time.Hour,
-			AuthorizeOpen: func(_ context.Context, l server.Login) (bool, error) {
+			AuthorizeOpen: func(_ context.Context, l handlers.Login) (bool, error) {
 				return l.User == "ada", nil
 			},
-			Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+			Authorize: func(v *handlers.View, l handlers.Login) (baton.Permission, error) {
 				if _, banned := v.Get(l.User); banned {
 					return 0, nil
 				}
@@ -280,8 +281,8 @@ func TestLogin(t *testing.T) {
 }
 
 func TestListing(t *testing.T) {
-	rename := func(tx *server.Tx, title string) error {
-		err := tx.SetListing(server.Listing{Tags: []string{"user:ada"}, Order: 1, Summary: title})
+	rename := func(tx *handlers.Tx, title string) error {
+		err := tx.SetListing(handlers.Listing{Tags: []string{"user:ada"}, Order: 1, Summary: title})
 		if title == "" {
 			return baton.AppError("empty", "a title is required")
 		}

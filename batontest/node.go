@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/memcluster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
@@ -16,15 +17,15 @@ import (
 const nodeCount = 3
 
 // newWorld returns a cluster in which each start of a node gets a new Mux.
-func newWorld(newMux func() *server.Mux, output io.Writer) *memcluster.Cluster {
+func newWorld(newMux func() *handlers.Mux, output io.Writer) *memcluster.Cluster {
 	return memcluster.New(memcluster.Config{
 		Nodes: nodeCount,
 		NewApplication: func(n *memcluster.Node) memcluster.Application {
-			parts := muxparts.Of(newMux())
+			parts := muxparts.Of(newMux(), slog.Default())
 			parts.App = crashingApp{parts.App, n}
 			return memcluster.Application{Parts: parts}
 		},
-		ExpiryHook:     muxparts.Of(newMux()).App.Hooks().Expiry,
+		ExpiryHook:     muxparts.Of(newMux(), slog.Default()).App.Hooks().Expiry,
 		HandlerTimeout: server.HandlerTimeoutDefault,
 		Admit:          grantFor,
 		Logger:         slog.New(slog.NewTextHandler(output, &slog.HandlerOptions{Level: slog.LevelWarn})),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/internal/worker/backend"
@@ -22,35 +23,35 @@ const (
 	workValue    = "a value of 64 bytes, as most of those that sessions have to keep"
 )
 
-var notes = server.List[string]("notes")
+var notes = handlers.List[string]("notes")
 
-func newWorkMux() *server.Mux {
-	mux := server.KV()
-	mux.Handle("set", func(tx *server.Tx, value []byte) ([]byte, error) { return nil, tx.Put("key", value) })
-	mux.Handle("append", func(tx *server.Tx, value []byte) ([]byte, error) {
+func newWorkMux() *handlers.Mux {
+	mux := handlers.KV()
+	mux.Handle("set", func(tx *handlers.Tx, value []byte) ([]byte, error) { return nil, tx.Put("key", value) })
+	mux.Handle("append", func(tx *handlers.Tx, value []byte) ([]byte, error) {
 		_, err := notes.Append(tx, string(value))
 		return nil, err
 	})
-	addWorkflow(mux, "steps", func(t *server.TaskCtx, name string) error {
-		_, err := server.Step(t, name, func(context.Context, string) (none, error) {
+	addWorkflow(mux, "steps", func(t *handlers.TaskCtx, name string) error {
+		_, err := handlers.Step(t, name, func(context.Context, string) (none, error) {
 			time.Sleep(time.Second)
 			return none{}, nil
 		})
 		return err
 	})
-	addWorkflow(mux, "waits", func(t *server.TaskCtx, name string) error { return server.Sleep(t, name, time.Second) })
+	addWorkflow(mux, "waits", func(t *handlers.TaskCtx, name string) error { return handlers.Sleep(t, name, time.Second) })
 	return mux
 }
 
 // addWorkflow adds a method that starts an endless workflow. Each of its turns must take a second.
-func addWorkflow(mux *server.Mux, method string, turn func(t *server.TaskCtx, name string) error) {
-	task := server.Task(mux, method, func(t *server.TaskCtx, _ none) (_ none, err error) {
+func addWorkflow(mux *handlers.Mux, method string, turn func(t *handlers.TaskCtx, name string) error) {
+	task := handlers.Task(mux, method, func(t *handlers.TaskCtx, _ none) (_ none, err error) {
 		for i := 0; err == nil; i++ {
 			err = turn(t, fmt.Sprint("turn-", i))
 		}
 		return none{}, err
-	}, func(*server.Tx, none, error) error { return nil })
-	mux.Handle(method, func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, none{}) })
+	}, func(*handlers.Tx, none, error) error { return nil })
+	mux.Handle(method, func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, none{}) })
 }
 
 // scene is a cluster whose sessions have one key each.

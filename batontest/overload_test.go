@@ -11,10 +11,10 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/backend"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -22,9 +22,9 @@ import (
 func TestRefusedCallsHaveNoEffect(t *testing.T) {
 	const sessionCount, calls = 1200, 9000
 	add := baton.Method[int64, int64]("add")
-	newMux := func() *server.Mux {
-		mux := server.NewMux()
-		server.Handle(mux, add, func(tx *server.Tx, n int64) (int64, error) { return tx.Incr("n", n) })
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		handlers.Handle(mux, add, func(tx *handlers.Tx, n int64) (int64, error) { return tx.Incr("n", n) })
 		return mux
 	}
 	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {

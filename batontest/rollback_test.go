@@ -10,9 +10,9 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/server"
 )
 
 var song = baton.Stream[none, string, string]("song")
@@ -38,26 +38,26 @@ func (r *rollback) record(event string) error {
 	return nil
 }
 
-func (r *rollback) newMux() *server.Mux {
-	mux := server.NewMux()
-	mux.OnAlarmFailure(func(_ *server.Tx, name string, _ []byte, _ error) error { return r.record("dropped " + name) })
+func (r *rollback) newMux() *handlers.Mux {
+	mux := handlers.NewMux()
+	mux.OnAlarmFailure(func(_ *handlers.Tx, name string, _ []byte, _ error) error { return r.record("dropped " + name) })
 	if r.isOldBuild.Load() {
 		return mux
 	}
-	done := func(_ *server.Tx, result string, err error) error {
+	done := func(_ *handlers.Tx, result string, err error) error {
 		return r.record(fmt.Sprintf("done: %s %v", result, baton.CodeOf(err)))
 	}
-	ship := server.Task(mux, "ship", func(t *server.TaskCtx, goods string) (string, error) {
-		return goods, server.Sleep(t, "wrap", 10*time.Second)
+	ship := handlers.Task(mux, "ship", func(t *handlers.TaskCtx, goods string) (string, error) {
+		return goods, handlers.Sleep(t, "wrap", 10*time.Second)
 	}, done)
-	sing := server.Task(mux, "sing", func(t *server.TaskCtx, _ string) (string, error) {
+	sing := handlers.Task(mux, "sing", func(t *handlers.TaskCtx, _ string) (string, error) {
 		if !r.isRolledBack.Load() {
 			<-t.Done()
 		}
 		return "song", nil
 	}, done)
-	server.HandleStream(mux, song, server.StreamHooks[none, string, string]{
-		Open: func(tx *server.Tx, s *server.Stream[string], _ none) error {
+	handlers.HandleStream(mux, song, handlers.StreamHooks[none, string, string]{
+		Open: func(tx *handlers.Tx, s *handlers.Stream[string], _ none) error {
 			if err := ship.Start(tx, "gift"); err != nil {
 				return err
 			}
@@ -66,9 +66,9 @@ func (r *rollback) newMux() *server.Mux {
 			}
 			return tx.SetAlarm("remind", time.Now().Add(10*time.Second), nil)
 		},
-		Close: func(*server.Tx, *server.Stream[string], server.StreamEnd) error { return r.record("close") },
+		Close: func(*handlers.Tx, *handlers.Stream[string], handlers.StreamEnd) error { return r.record("close") },
 	})
-	mux.OnAlarm(func(_ *server.Tx, name string, _ []byte) error { return r.record(name) })
+	mux.OnAlarm(func(_ *handlers.Tx, name string, _ []byte) error { return r.record(name) })
 	return mux
 }
 

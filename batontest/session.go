@@ -61,7 +61,7 @@ func (c *Cluster) Open(user string, o baton.OpenOptions) *Session {
 }
 
 // Login attaches a new client of user without a secret, and settles. Unlike Open and Join, it asks the hooks of
-// [server.SessionType]. Its errors are those of [baton.Client.Join].
+// [handlers.SessionType]. Its errors are those of [baton.Client.Join].
 func (c *Cluster) Login(user, id string, o baton.JoinOptions) (*Session, error) {
 	c.t.Helper()
 	d := c.dial(user)

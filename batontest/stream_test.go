@@ -7,26 +7,26 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 )
 
 // A stream's timer is always due. That must neither keep the cluster from settling, nor hide a later alarm.
 func TestStreamLastsUntilItsClientIsDropped(t *testing.T) {
 	talk := baton.Stream[struct{}, string, string]("talk")
 	ends := baton.Topic[string]("ends")
-	newMux := func() *server.Mux {
-		mux := server.NewMux()
-		server.HandleStream(mux, talk, server.StreamHooks[struct{}, string, string]{
-			Open: func(tx *server.Tx, _ *server.Stream[string], _ struct{}) error {
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		handlers.HandleStream(mux, talk, handlers.StreamHooks[struct{}, string, string]{
+			Open: func(tx *handlers.Tx, _ *handlers.Stream[string], _ struct{}) error {
 				return tx.SetAlarm("ring", time.Now().Add(24*time.Hour), nil)
 			},
-			Close: func(tx *server.Tx, _ *server.Stream[string], end server.StreamEnd) error {
+			Close: func(tx *handlers.Tx, _ *handlers.Stream[string], end handlers.StreamEnd) error {
 				return ends.Push(tx, string(end.Reason))
 			},
 		})
-		mux.OnAlarm(func(tx *server.Tx, name string, _ []byte) error {
-			return server.OpenStreams(tx, talk)[0].Send(name)
+		mux.OnAlarm(func(tx *handlers.Tx, name string, _ []byte) error {
+			return handlers.OpenStreams(tx, talk)[0].Send(name)
 		})
 		return mux
 	}
@@ -57,11 +57,11 @@ func TestStreamLastsUntilItsClientIsDropped(t *testing.T) {
 func TestStreamOfATaskWaitsForSpaceOnlySoLong(t *testing.T) {
 	numbers := baton.Stream[struct{}, struct{}, int]("numbers")
 	// The task sends so many numbers, one each minute. It then returns a result that needs space too.
-	newMux := func(count int) *server.Mux {
-		mux := server.NewMux()
-		send := func(t *server.TaskCtx, _ struct{}) ([]byte, error) {
+	newMux := func(count int) *handlers.Mux {
+		mux := handlers.NewMux()
+		send := func(t *handlers.TaskCtx, _ struct{}) ([]byte, error) {
 			for n := range count {
-				if err := server.TaskStream(t, numbers, t.Key()).Send(n, n); err != nil {
+				if err := handlers.TaskStream(t, numbers, t.Key()).Send(n, n); err != nil {
 					return nil, err
 				}
 				select {
@@ -71,9 +71,9 @@ func TestStreamOfATaskWaitsForSpaceOnlySoLong(t *testing.T) {
 			}
 			return make([]byte, 1000), nil
 		}
-		task := server.Task(mux, "send", send, func(*server.Tx, []byte, error) error { return nil })
-		server.HandleStream(mux, numbers, server.StreamHooks[struct{}, struct{}, int]{
-			Open: func(tx *server.Tx, s *server.Stream[int], _ struct{}) error {
+		task := handlers.Task(mux, "send", send, func(*handlers.Tx, []byte, error) error { return nil })
+		handlers.HandleStream(mux, numbers, handlers.StreamHooks[struct{}, struct{}, int]{
+			Open: func(tx *handlers.Tx, s *handlers.Stream[int], _ struct{}) error {
 				return task.WithKey(s.ID()).Start(tx, struct{}{})
 			},
 		})
@@ -81,7 +81,7 @@ func TestStreamOfATaskWaitsForSpaceOnlySoLong(t *testing.T) {
 	}
 	for name, count := range map[string]int{"a message": 5, "the result": 3} {
 		t.Run(name, func(t *testing.T) {
-			batontest.Run(t, func() *server.Mux { return newMux(count) }, func(t *testing.T, c *batontest.Cluster) {
+			batontest.Run(t, func() *handlers.Mux { return newMux(count) }, func(t *testing.T, c *batontest.Cluster) {
 				setQuota := func(bytes uint64) {
 					limits := &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: bytes}}
 					if res := c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: limits}})[0]; res.GetCode() != wire.Code_OK {

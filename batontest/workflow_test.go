@@ -16,11 +16,11 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -48,16 +48,16 @@ type workflow struct {
 	results []string            // of each run of the result handler: the code of the task's error, and the session's payments
 }
 
-func runWorkflow(t *testing.T, code func(*workflow, *server.TaskCtx) error, test func(*testing.T, *workflow)) {
+func runWorkflow(t *testing.T, code func(*workflow, *handlers.TaskCtx) error, test func(*testing.T, *workflow)) {
 	f := &workflow{keys: map[string][]string{}}
-	batontest.Run(t, func() *server.Mux {
-		mux := server.NewMux()
-		task := server.Task(mux, "flow", func(t *server.TaskCtx, _ none) (none, error) { return none{}, code(f, t) }, f.applyResult)
-		server.Handle(mux, startFlow, func(tx *server.Tx, _ none) (none, error) { return none{}, task.Start(tx, none{}) })
-		server.Handle(mux, resolveWait, func(tx *server.Tx, name string) (none, error) {
+	batontest.Run(t, func() *handlers.Mux {
+		mux := handlers.NewMux()
+		task := handlers.Task(mux, "flow", func(t *handlers.TaskCtx, _ none) (none, error) { return none{}, code(f, t) }, f.applyResult)
+		handlers.Handle(mux, startFlow, func(tx *handlers.Tx, _ none) (none, error) { return none{}, task.Start(tx, none{}) })
+		handlers.Handle(mux, resolveWait, func(tx *handlers.Tx, name string) (none, error) {
 			return none{}, task.Resolve(tx, name, "a value that needs more space than a timeout")
 		})
-		server.HandleInternal(mux, addPayment, func(tx *server.Tx, _ none) (int64, error) { return tx.Incr("payments", 1) })
+		handlers.HandleInternal(mux, addPayment, func(tx *handlers.Tx, _ none) (int64, error) { return tx.Incr("payments", 1) })
 		return mux
 	}, func(t *testing.T, c *batontest.Cluster) {
 		f.Cluster = c
@@ -67,7 +67,7 @@ func runWorkflow(t *testing.T, code func(*workflow, *server.TaskCtx) error, test
 	})
 }
 
-func (f *workflow) applyResult(tx *server.Tx, _ none, err error) error {
+func (f *workflow) applyResult(tx *handlers.Tx, _ none, err error) error {
 	if f.isDoneBroken.Load() {
 		return errors.New("a bug")
 	}
@@ -79,12 +79,12 @@ func (f *workflow) applyResult(tx *server.Tx, _ none, err error) error {
 }
 
 // step runs a step that takes a second.
-func (f *workflow) step(t *server.TaskCtx, name string) error {
-	return server.All(t, f.groupStep(name))
+func (f *workflow) step(t *handlers.TaskCtx, name string) error {
+	return handlers.All(t, f.groupStep(name))
 }
 
-func (f *workflow) groupStep(name string) server.StepOfGroup {
-	return server.GroupStep(name, func(_ context.Context, key string) (string, error) {
+func (f *workflow) groupStep(name string) handlers.StepOfGroup {
+	return handlers.GroupStep(name, func(_ context.Context, key string) (string, error) {
 		f.mu.Lock()
 		f.keys[name] = append(f.keys[name], key)
 		f.mu.Unlock()
@@ -93,8 +93,8 @@ func (f *workflow) groupStep(name string) server.StepOfGroup {
 	}, nil)
 }
 
-func commitPayment(t *server.TaskCtx, name string) error {
-	_, err := server.Commit(t, name, addPayment, none{})
+func commitPayment(t *handlers.TaskCtx, name string) error {
+	_, err := handlers.Commit(t, name, addPayment, none{})
 	return err
 }
 
@@ -133,15 +133,15 @@ func (f *workflow) discard() {
 }
 
 // stepThenWait is a workflow that waits for a day.
-func stepThenWait(f *workflow, t *server.TaskCtx) error {
-	return cmp.Or(f.step(t, "charge"), server.Sleep(t, "gate", day))
+func stepThenWait(f *workflow, t *handlers.TaskCtx) error {
+	return cmp.Or(f.step(t, "charge"), handlers.Sleep(t, "gate", day))
 }
 
 // The owner crashes at each Write of the workflow in turn, before and after the log has applied that Write.
 func TestWorkflowSurvivesACrashAtEachWrite(t *testing.T) {
-	code := func(f *workflow, t *server.TaskCtx) error {
-		return cmp.Or(f.step(t, "a"), commitPayment(t, "first"), server.Sleep(t, "nap", time.Minute),
-			server.All(t, f.groupStep("b"), f.groupStep("c")), commitPayment(t, "second"))
+	code := func(f *workflow, t *handlers.TaskCtx) error {
+		return cmp.Or(f.step(t, "a"), commitPayment(t, "first"), handlers.Sleep(t, "nap", time.Minute),
+			handlers.All(t, f.groupStep("b"), f.groupStep("c")), commitPayment(t, "second"))
 	}
 	const writes = 10 // the attempt, five steps, two for the wait, the result and its handler
 	for n := range 2 * writes {
@@ -188,12 +188,12 @@ func TestWorkflowInAFullSession(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var attempts atomic.Int64
-			code := func(f *workflow, t *server.TaskCtx) error {
+			code := func(f *workflow, t *handlers.TaskCtx) error {
 				attempts.Add(1)
-				if err := server.Sleep(t, "first", day); err != nil {
+				if err := handlers.Sleep(t, "first", day); err != nil {
 					return err
 				}
-				return cmp.Or(f.step(t, "charge"), server.Sleep(t, "second", day), commitPayment(t, "paid"))
+				return cmp.Or(f.step(t, "charge"), handlers.Sleep(t, "second", day), commitPayment(t, "paid"))
 			}
 			runWorkflow(t, code, func(t *testing.T, f *workflow) {
 				setLimit := func(bytes uint64) {
@@ -228,7 +228,7 @@ func TestWorkflowInAFullSession(t *testing.T) {
 
 func TestDiscardedWorkflowLeavesNoJournal(t *testing.T) {
 	var isRenamed atomic.Bool
-	code := func(f *workflow, t *server.TaskCtx) error {
+	code := func(f *workflow, t *handlers.TaskCtx) error {
 		if isRenamed.Load() {
 			return f.step(t, "pay")
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -37,14 +38,14 @@ func listCommands(c *batontest.Cluster, f func()) string {
 
 func TestStepIsOneCommandAndWaitIsTwo(t *testing.T) {
 	// Each part follows a step that takes a second. The first Write is the end of that step.
-	commit := func(t *server.TaskCtx) error { return commitPayment(t, "paid") }
-	wait := func(t *server.TaskCtx) error { return server.Sleep(t, "gate", day) }
+	commit := func(t *handlers.TaskCtx) error { return commitPayment(t, "paid") }
+	wait := func(t *handlers.TaskCtx) error { return handlers.Sleep(t, "gate", day) }
 	for name, c := range map[string]struct {
-		part   func(*server.TaskCtx) error
+		part   func(*handlers.TaskCtx) error
 		during func(*workflow)
 		want   string
 	}{
-		"a step":   {func(*server.TaskCtx) error { return nil }, func(*workflow) {}, "Write"},
+		"a step":   {func(*handlers.TaskCtx) error { return nil }, func(*workflow) {}, "Write"},
 		"a commit": {commit, func(*workflow) {}, "Write Write"},
 		"a wait":   {wait, func(f *workflow) { f.Advance(day) }, "Write Write Write"},
 		"a wait and the call that resolves it": {wait, func(f *workflow) {
@@ -63,7 +64,7 @@ func TestStepIsOneCommandAndWaitIsTwo(t *testing.T) {
 		}, "Write Write Detach Sleep Assign Claim Write"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			code := func(f *workflow, t *server.TaskCtx) error {
+			code := func(f *workflow, t *handlers.TaskCtx) error {
 				return cmp.Or(f.step(t, "before"), c.part(t), f.step(t, "after"))
 			}
 			runWorkflow(t, code, func(t *testing.T, f *workflow) {
@@ -81,9 +82,9 @@ func TestStepIsOneCommandAndWaitIsTwo(t *testing.T) {
 }
 
 func TestQuickStepsLeaveTheTimerAlone(t *testing.T) {
-	code := func(_ *workflow, t *server.TaskCtx) error {
+	code := func(_ *workflow, t *handlers.TaskCtx) error {
 		for i := range 30 {
-			_, err := server.Step(t, fmt.Sprint(i), func(context.Context, string) (int, error) {
+			_, err := handlers.Step(t, fmt.Sprint(i), func(context.Context, string) (int, error) {
 				time.Sleep(100 * time.Millisecond)
 				return i, nil
 			})
@@ -91,7 +92,7 @@ func TestQuickStepsLeaveTheTimerAlone(t *testing.T) {
 				return err
 			}
 		}
-		return server.Sleep(t, "gate", day)
+		return handlers.Sleep(t, "gate", day)
 	}
 	runWorkflow(t, code, func(t *testing.T, f *workflow) {
 		f.start()
@@ -117,25 +118,27 @@ func TestWaitingTasksCostNothing(t *testing.T) {
 		tasks = 1000
 	}
 	var attempts, requests atomic.Int64
-	newMux := func() *server.Mux {
-		mux := server.NewMux()
-		mux.Use(func(next server.Invoker) server.Invoker {
-			return func(r server.Request) ([]byte, error) {
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		mux.Use(func(next handlers.Invoker) handlers.Invoker {
+			return func(r handlers.Request) ([]byte, error) {
 				requests.Add(1)
 				return next(r)
 			}
 		})
-		task := server.Task(mux, "flow", func(t *server.TaskCtx, _ none) (none, error) {
+		task := handlers.Task(mux, "flow", func(t *handlers.TaskCtx, _ none) (none, error) {
 			attempts.Add(1)
-			return none{}, server.Sleep(t, "gate", 30*day)
-		}, func(*server.Tx, none, error) error { return nil })
-		mux.Handle("start", func(tx *server.Tx, _ []byte) (_ []byte, err error) {
+			return none{}, handlers.Sleep(t, "gate", 30*day)
+		}, func(*handlers.Tx, none, error) error { return nil })
+		mux.Handle("start", func(tx *handlers.Tx, _ []byte) (_ []byte, err error) {
 			for i := range tasksOfSession {
 				err = errors.Join(err, task.WithKey(fmt.Sprint(i)).Start(tx, none{}))
 			}
 			return nil, err
 		})
-		mux.Handle("resolve", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.WithKey("0").Resolve(tx, "gate", true) })
+		mux.Handle("resolve", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
+			return nil, task.WithKey("0").Resolve(tx, "gate", true)
+		})
 		return mux
 	}
 	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"unicode/utf8"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -27,14 +28,14 @@ func (s *startFlags) checkDevNames() error {
 }
 
 // acceptName is a server.Config.Authorize that takes a client's credentials for the name of its user, who has just logged in.
-func acceptName(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+func acceptName(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 	switch {
 	case len(r.Credentials) > devNameBytesMax || !utf8.Valid(r.Credentials):
-		return server.Identity{}, errors.New("under baton dev, credentials are the name of a user, such as ada")
+		return handlers.Identity{}, errors.New("under baton dev, credentials are the name of a user, such as ada")
 	case len(r.Credentials) == 0:
-		return server.Identity{}, nil
+		return handlers.Identity{}, nil
 	case r.Previous != nil:
-		return server.Identity{Name: string(r.Credentials), IssuedAt: r.Previous.IssuedAt}, nil
+		return handlers.Identity{Name: string(r.Credentials), IssuedAt: r.Previous.IssuedAt}, nil
 	}
-	return server.Identity{Name: string(r.Credentials), IssuedAt: r.Now}, nil
+	return handlers.Identity{Name: string(r.Credentials), IssuedAt: r.Now}, nil
 }

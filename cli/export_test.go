@@ -22,7 +22,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -34,13 +34,13 @@ type shop struct {
 }
 
 // shopMux has the built-in methods. "write" stores its input in a key, a list and a map, and "append" only in the list.
-func shopMux() *server.Mux {
-	mux, orders, tags := server.KV(), server.List[[]byte]("orders"), server.Map[[]byte]("tags")
-	mux.Handle("append", func(tx *server.Tx, value []byte) ([]byte, error) {
+func shopMux() *handlers.Mux {
+	mux, orders, tags := handlers.KV(), handlers.List[[]byte]("orders"), handlers.Map[[]byte]("tags")
+	mux.Handle("append", func(tx *handlers.Tx, value []byte) ([]byte, error) {
 		_, err := orders.Append(tx, value)
 		return nil, err
 	})
-	mux.Handle("write", func(tx *server.Tx, value []byte) ([]byte, error) {
+	mux.Handle("write", func(tx *handlers.Tx, value []byte) ([]byte, error) {
 		if _, err := orders.Append(tx, value); err != nil {
 			return nil, err
 		}
@@ -54,7 +54,7 @@ func shopMux() *server.Mux {
 
 var shopFlags = strings.Fields("--auth anyone --target-voters 1 --backup-to backups --backup-interval 1s")
 
-func startShop(t *testing.T, mux *server.Mux) shop {
+func startShop(t *testing.T, mux *handlers.Mux) shop {
 	t.Chdir(t.TempDir())
 	node := newMachine(t)
 	pki, err := filepath.Abs("certificates")

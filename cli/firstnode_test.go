@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // machine is the environment of a machine that has a state directory of its own.
@@ -34,7 +34,7 @@ func (m machine) start(t *testing.T, args ...string) (out *json.Decoder, stop fu
 }
 
 // startWith is start for a program with the handlers of mux.
-func (m machine) startWith(t *testing.T, mux *server.Mux, args ...string) (out *json.Decoder, stop func()) {
+func (m machine) startWith(t *testing.T, mux *handlers.Mux, args ...string) (out *json.Decoder, stop func()) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

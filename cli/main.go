@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // Linux ties the parent-death signal to the main thread, and an exec from another thread loses it.
@@ -22,11 +22,11 @@ func init() { runtime.LockOSThread() }
 // Main runs the command in os.Args and exits with its code: 0 done, 1 failed, 2 wrong usage, 3 no
 // cluster was reached, 4 the cluster refused, 5 a check found a violation.
 //
-// The program's nodes run the handlers of mux. With nil they run [server.KV], as in bin/baton.
+// The program's nodes run the handlers of mux. With nil they run [handlers.KV], as in bin/baton.
 //
 // Call it early in func main: "start" executes the program again from its beginning, in the same
 // process and as its own supervisor, and "dev" runs it as its nodes.
-func Main(mux *server.Mux, opts ...Option) {
+func Main(mux *handlers.Mux, opts ...Option) {
 	if len(os.Args) > 1 && os.Args[1] == "start" {
 		quietSysmon() // before the flags are parsed, because a file that they name may be a pipe
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"io/fs"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -11,7 +12,7 @@ type Option func(*options)
 
 // options holds the arguments of Main. With the zero value the program behaves like bin/baton.
 type options struct {
-	mux       *server.Mux
+	mux       *handlers.Mux
 	build     string
 	configure func(*server.Config) error
 	started   func(*server.Node)

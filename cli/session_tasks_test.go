@@ -13,8 +13,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/operator/restore"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -24,48 +24,48 @@ type checkout struct {
 	charges   atomic.Int32
 }
 
-func (c *checkout) run(t *server.TaskCtx, _ string) (string, error) {
+func (c *checkout) run(t *handlers.TaskCtx, _ string) (string, error) {
 	name := "charge"
 	if c.isRenamed.Load() {
 		name = "bill"
 	}
 	// Once an error has ended the attempt, the further steps do nothing, so only the last error is needed.
-	_, _ = server.Step(t, name, func(context.Context, string) (string, error) {
+	_, _ = handlers.Step(t, name, func(context.Context, string) (string, error) {
 		c.charges.Add(1)
 		return "confidential receipt", nil
 	})
-	_, _ = server.Step(t, "coupon", func(context.Context, string) (string, error) {
-		return "", server.Permanent(baton.AppError("expired", "confidential coupon"))
+	_, _ = handlers.Step(t, "coupon", func(context.Context, string) (string, error) {
+		return "", handlers.Permanent(baton.AppError("expired", "confidential coupon"))
 	})
-	if err := server.Sleep(t, "cool-off", time.Millisecond); err != nil {
+	if err := handlers.Sleep(t, "cool-off", time.Millisecond); err != nil {
 		return "", err
 	}
-	if _, _, err := server.WaitFor[bool](t, "approval", 48*time.Hour); err != nil {
+	if _, _, err := handlers.WaitFor[bool](t, "approval", 48*time.Hour); err != nil {
 		return "", err
 	}
-	return server.Step(t, "ship", func(_ context.Context, key string) (string, error) { return key, nil })
+	return handlers.Step(t, "ship", func(_ context.Context, key string) (string, error) { return key, nil })
 }
 
 // mux has the methods "checkout" and "approve". "import" starts a task that has as many steps as its input has bytes, and
 // then sleeps.
-func (c *checkout) mux() *server.Mux {
-	mux := server.KV()
-	done := func(tx *server.Tx, result string, err error) error {
+func (c *checkout) mux() *handlers.Mux {
+	mux := handlers.KV()
+	done := func(tx *handlers.Tx, result string, err error) error {
 		if err != nil {
 			result = baton.CodeOf(err).String()
 		}
 		return tx.Put("result", []byte("ended with "+result))
 	}
-	order := server.Task(mux, "checkout", c.run, done).WithKey("7")
-	rows := server.Task(mux, "import", func(t *server.TaskCtx, steps int) (string, error) {
+	order := handlers.Task(mux, "checkout", c.run, done).WithKey("7")
+	rows := handlers.Task(mux, "import", func(t *handlers.TaskCtx, steps int) (string, error) {
 		for i := range steps {
-			_, _ = server.Step(t, fmt.Sprint("row-", i+1), func(context.Context, string) (int, error) { return i, nil })
+			_, _ = handlers.Step(t, fmt.Sprint("row-", i+1), func(context.Context, string) (int, error) { return i, nil })
 		}
-		return "", server.Sleep(t, "pause", time.Hour)
+		return "", handlers.Sleep(t, "pause", time.Hour)
 	}, done)
-	mux.Handle("checkout", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, order.Start(tx, "") })
-	mux.Handle("approve", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, order.Resolve(tx, "approval", true) })
-	mux.Handle("import", func(tx *server.Tx, input []byte) ([]byte, error) { return nil, rows.Start(tx, len(input)) })
+	mux.Handle("checkout", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, order.Start(tx, "") })
+	mux.Handle("approve", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, order.Resolve(tx, "approval", true) })
+	mux.Handle("import", func(tx *handlers.Tx, input []byte) ([]byte, error) { return nil, rows.Start(tx, len(input)) })
 	return mux
 }
 

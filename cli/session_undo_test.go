@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -101,7 +101,7 @@ func TestExportAndUndoWithCells(t *testing.T) {
 	}
 	const carts, held = 40, 6
 	mux, holding, release := shopMux(), make(chan struct{}, 10*held), make(chan struct{})
-	mux.Handle("hold", func(*server.Tx, []byte) ([]byte, error) {
+	mux.Handle("hold", func(*handlers.Tx, []byte) ([]byte, error) {
 		holding <- struct{}{}
 		<-release
 		return nil, nil

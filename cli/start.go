@@ -20,6 +20,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/cliext"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
@@ -250,7 +251,7 @@ const appOwn = "own"
 
 // validate reports all invalid flags at once. If there are none, it returns the Mux for --app and
 // the log level. own is the Mux of Main, or nil.
-func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) {
+func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, error) {
 	var errs []error
 	if s.name == "" {
 		errs = append(errs, errors.New("--name is required, because this machine has no host name"))
@@ -305,12 +306,12 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	if s.auth == authDevNames {
 		errs = append(errs, s.checkDevNames())
 	}
-	mux := server.NewMux()
+	mux := handlers.NewMux()
 	switch {
 	case s.app == appOwn && own != nil:
 		mux = own
 	case s.app == "kv":
-		mux = server.KV()
+		mux = handlers.KV()
 	case s.app == "demo" && cliext.DemoMux != nil: // only the command demo starts such nodes, so the help omits this value
 		mux = cliext.DemoMux(s.name)
 	case s.app == "none":
@@ -395,7 +396,7 @@ func accessWarnings(f *pflag.FlagSet) (warnings []string) {
 func (s *startFlags) newAuthorizer(
 	ctx context.Context,
 	log *slog.Logger,
-) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
+) (func(context.Context, server.AuthRequest) (handlers.Identity, error), error) {
 	switch s.auth {
 	case authTokens:
 		return nil, nil
@@ -492,7 +493,7 @@ func (p *program) reloadOnHangup(ctx context.Context, node *server.Node, hangups
 }
 
 // buildConfig converts the flags to a node's configuration, and applies the option Configure.
-func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux, log *slog.Logger) (config server.Config, err error) {
+func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.Mux, log *slog.Logger) (config server.Config, err error) {
 	config = server.Config{
 		Name:             s.name,
 		Cell:             s.cell,

@@ -24,6 +24,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -155,7 +156,7 @@ type accessCluster struct {
 }
 
 // newIssuer returns the key that signs JSON Web Tokens, and the Config.Authorize that checks them.
-func newIssuer(t *testing.T) (ed25519.PrivateKey, func(context.Context, server.AuthRequest) (server.Identity, error)) {
+func newIssuer(t *testing.T) (ed25519.PrivateKey, func(context.Context, server.AuthRequest) (handlers.Identity, error)) {
 	public, key, err := ed25519.GenerateKey(nil)
 	rig.Must(t, err)
 	der, err := x509.MarshalPKIXPublicKey(public)
@@ -178,13 +179,13 @@ func startAccessCluster(t *testing.T) *accessCluster {
 			}
 			return "shop:", nil
 		}
-		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
+		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (handlers.Identity, error) {
 			if len(r.Credentials) == 0 && r.Resume {
-				return server.Identity{}, nil
+				return handlers.Identity{}, nil
 			}
 			return checkJWT(ctx, r)
 		}
-		cfg.Mux.HandleInternal("internal", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
+		cfg.Mux.HandleInternal("internal", func(*handlers.Tx, []byte) ([]byte, error) { return nil, nil })
 	}})
 
 	a.op, a.opener = a.Admin(), a.clientWith(a.jwt("ada")("*"), a.User...)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -26,12 +27,12 @@ import (
 
 // byName is a Config.Authorize for which a client's credentials are its name. Credentials that
 // end in "+new" were issued just now.
-func byName(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+func byName(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 	name, isNew := strings.CutSuffix(string(r.Credentials), "+new")
 	if isNew {
-		return server.Identity{Name: name, IssuedAt: r.Now}, nil
+		return handlers.Identity{Name: name, IssuedAt: r.Now}, nil
 	}
-	return server.Identity{Name: name}, nil
+	return handlers.Identity{Name: name}, nil
 }
 
 // endsWith waits until a session has ended for its client.
@@ -153,9 +154,9 @@ func TestRefusedUserDoesNotReturn(t *testing.T) {
 	t.Parallel()
 	var banned sync.Map
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
-		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
+		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (handlers.Identity, error) {
 			if _, ok := banned.Load(string(r.Credentials)); ok {
-				return server.Identity{}, errors.New("banned")
+				return handlers.Identity{}, errors.New("banned")
 			}
 			return byName(ctx, r)
 		}
@@ -184,16 +185,16 @@ func TestRefusedUserDoesNotReturn(t *testing.T) {
 func TestIdentityExpires(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
-		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 			if string(r.Credentials) == "for ever" {
-				return server.Identity{Name: "ada"}, nil
+				return handlers.Identity{Name: "ada"}, nil
 			}
 
 			issued := time.Unix(int64(r.Credentials[0]), 0)
 			if p := r.Previous; p != nil && p.IssuedAt.Equal(issued) && !r.Now.Before(p.Expires) {
-				return server.Identity{}, baton.ErrTokenExpired
+				return handlers.Identity{}, baton.ErrTokenExpired
 			}
-			return server.Identity{Name: "ada", IssuedAt: issued, Expires: r.Now.Add(200 * time.Millisecond)}, nil
+			return handlers.Identity{Name: "ada", IssuedAt: issued, Expires: r.Now.Add(200 * time.Millisecond)}, nil
 		}
 	}})
 
@@ -228,12 +229,12 @@ func TestIdentityExpires(t *testing.T) {
 func TestRenewalKeepsTheIdentity(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
-		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 			name := string(r.Credentials)
 			if name == "ada" && r.Previous != nil {
-				return server.Identity{}, baton.ErrTokenExpired
+				return handlers.Identity{}, baton.ErrTokenExpired
 			}
-			return server.Identity{Name: name}, nil
+			return handlers.Identity{Name: name}, nil
 		}
 	}})
 
@@ -261,8 +262,8 @@ func TestPermissionsOfClients(t *testing.T) {
 	var requested sync.Map
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Mux = whoami(new(atomic.Value))
-		cfg.Mux.HandleInternal("grade", func(*server.Tx, []byte) ([]byte, error) { return []byte("A"), nil })
-		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
+		cfg.Mux.HandleInternal("grade", func(*handlers.Tx, []byte) ([]byte, error) { return []byte("A"), nil })
+		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (handlers.Identity, error) {
 			requested.Store(fmt.Sprintf("%s %v %v", r.Credentials, r.Permission, r.GeneratedID), true)
 			return byName(ctx, r)
 		}

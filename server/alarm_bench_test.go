@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/supervise"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
@@ -48,9 +48,9 @@ func BenchmarkAlarms(b *testing.B) {
 	var mu sync.Mutex
 	late := make([]time.Duration, 0, b.N)
 	var held notices
-	c := startCluster(b, testcluster.Options{Edit: held.edit, Mux: func() *server.Mux {
-		mux := server.KV()
-		mux.Handle("set", func(tx *server.Tx, p []byte) ([]byte, error) {
+	c := startCluster(b, testcluster.Options{Edit: held.edit, Mux: func() *handlers.Mux {
+		mux := handlers.KV()
+		mux.Handle("set", func(tx *handlers.Tx, p []byte) ([]byte, error) {
 			n, first, every := 0, int64(0), int64(0)
 			if _, err := fmt.Sscan(string(p), &n, &first, &every); err != nil {
 				return nil, err
@@ -63,7 +63,7 @@ func BenchmarkAlarms(b *testing.B) {
 			}
 			return nil, nil
 		})
-		mux.OnAlarm(func(tx *server.Tx, _ string, payload []byte) error {
+		mux.OnAlarm(func(tx *handlers.Tx, _ string, payload []byte) error {
 			due, err := strconv.ParseInt(string(payload), 10, 64)
 			if err != nil {
 				return err

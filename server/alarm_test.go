@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // alarmMux sets alarms over the next two seconds, and counts how often each has run.
-func alarmMux() *server.Mux {
-	mux := server.KV()
-	mux.Handle("set", func(tx *server.Tx, _ []byte) ([]byte, error) {
+func alarmMux() *handlers.Mux {
+	mux := handlers.KV()
+	mux.Handle("set", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		for i := range alarmsSet {
 			at := time.Now().Add(time.Duration(i) * 2 * time.Second / alarmsSet)
 			if err := tx.SetAlarm(fmt.Sprint("a", i), at, nil); err != nil {
@@ -23,7 +23,7 @@ func alarmMux() *server.Mux {
 		}
 		return nil, nil
 	})
-	mux.HandleRead("ran", func(v *server.View, _ []byte) ([]byte, error) {
+	mux.HandleRead("ran", func(v *handlers.View, _ []byte) ([]byte, error) {
 		n := 0
 		for key, times := range v.Scan("ran/", "") {
 			n++
@@ -33,7 +33,7 @@ func alarmMux() *server.Mux {
 		}
 		return fmt.Append(nil, n), nil
 	})
-	mux.OnAlarm(func(tx *server.Tx, name string, _ []byte) error {
+	mux.OnAlarm(func(tx *handlers.Tx, name string, _ []byte) error {
 		_, err := tx.Incr("ran/"+name, 1)
 		return err
 	})

@@ -13,10 +13,10 @@ import (
 )
 
 // openApps constructs the pool of apps, if the node has a web port. It returns the worker's
-// application, and the runner of the apps' tasks or nil.
-func (n *Node) openApps() (handler.Application, task.Apps) {
+// application, its handlers of signals, and the runner of the apps' tasks or nil.
+func (n *Node) openApps() (handler.Application, room.Handlers, task.Apps) {
 	if n.cfg.Web == nil {
-		return application{n.cfg.Mux}, nil
+		return n.mux.App, n.mux.Signals, nil
 	}
 	view, scheme := n.cluster.FSM().View, "http://"
 	if n.cfg.Web.CertFile != "" {
@@ -37,7 +37,7 @@ func (n *Node) openApps() (handler.Application, task.Apps) {
 		},
 	})
 	n.onClose.add(n.apps.Close)
-	return app.Router{Application: application{n.cfg.Mux}, Pool: n.apps}, n.apps
+	return app.Router{Application: n.mux.App, Pool: n.apps}, app.SignalRouter{Pool: n.apps, Own: n.mux.Signals}, n.apps
 }
 
 // reportApps begins to report the node's apps to the log, if it has a web port.

@@ -2,10 +2,10 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -24,7 +24,7 @@ type AuthRequest struct {
 	// the session, which is checked later.
 	Resume bool
 	// Login is set, together with Resume, if the client has no secret. The session's type then decides what the
-	// identity may do; see [SessionType]. Session is empty if the user lists their own sessions.
+	// identity may do; see [handlers.SessionType]. Session is empty if the user lists their own sessions.
 	Login bool
 	// Permission is the permission that the client requests: PermitListen for a
 	// listener, PermitClose for a client that opens the session or logs in, and otherwise
@@ -34,7 +34,7 @@ type AuthRequest struct {
 	// client reconnects automatically after a move, a crash or a lost connection.
 	// The client sends the same credentials again; if they are refused, it
 	// fetches new credentials once.
-	Previous *Identity
+	Previous *handlers.Identity
 	// TTL and Shared are the options of a session to be opened. A TTL of 0 is the default, and
 	// [baton.TTLNever] is the longest.
 	TTL    time.Duration
@@ -52,44 +52,22 @@ type AuthRequest struct {
 	Now time.Time
 }
 
-// Identity describes an authorized client. Config.Authorize returns it, and
-// handlers get its Name: see [Tx.Identity].
-type Identity struct {
-	// Name is, for example, a user's id: up to 256 bytes of UTF-8. Empty: the client is anonymous.
-	// A session that was opened with a name, and is not shared, can be resumed only with that name.
-	Name string
-	// Permission is the client's highest permission. The default, 0, is the
-	// permission of its secret, except that a session opened with a name can be
-	// closed only with that name.
-	Permission baton.Permission
-	// IssuedAt is when the credentials were issued, for example at a login. After
-	// a revocation ([Access.Disconnect]) only credentials issued later are
-	// accepted. If IssuedAt is zero, a revoked user is refused until the
-	// revocation is lifted.
-	IssuedAt time.Time
-	// Expires is when the client must present credentials again. Zero: never. The node ends the
-	// client's connection then, and the client attaches again without losing a call.
-	Expires time.Time
-	// Claims is a JSON object of at most 8 KiB with what else the credentials say, such as the user's roles. It may be
-	// nil. The hooks of [SessionType] and those of apps get it. Their answer holds only for these exact bytes, so return the
-	// same bytes each time for the same credentials. It is nil in AuthRequest.Previous.
-	Claims json.RawMessage
+// Identity returns the identity of the client that opened a session, for hooks
+// like [handlers.LiveHooks].Resume and [handlers.Mux.OnEnd], which run without a client.
+func (n *Node) Identity(session string) handlers.Identity {
+	return handlers.Identity{Name: n.worker.Identity(session)}
 }
 
-// Identity returns the identity of the client that opened a session, for hooks
-// like [LiveHooks].Resume and [Mux.OnEnd], which run without a client.
-func (n *Node) Identity(session string) Identity { return Identity{Name: n.worker.Identity(session)} }
-
 // Anyone is a Config.Authorize that lets every client open sessions.
-func Anyone(context.Context, AuthRequest) (Identity, error) { return Identity{}, nil }
+func Anyone(context.Context, AuthRequest) (handlers.Identity, error) { return handlers.Identity{}, nil }
 
 // noAuthorize is the default Config.Authorize: clients may resume sessions, but
 // not open them.
-func noAuthorize(_ context.Context, r AuthRequest) (Identity, error) {
+func noAuthorize(_ context.Context, r AuthRequest) (handlers.Identity, error) {
 	if r.Resume {
-		return Identity{}, nil
+		return handlers.Identity{}, nil
 	}
-	return Identity{}, wire.Errorf(
+	return handlers.Identity{}, wire.Errorf(
 		wire.Code_NOT_AUTHORISED,
 		"an open token is needed to open a session here: the back end gets one for you with `baton open-token` or the admin API",
 	)
@@ -97,7 +75,7 @@ func noAuthorize(_ context.Context, r AuthRequest) (Identity, error) {
 
 // adaptAuthorize converts Config.Authorize to the types of package access.
 func adaptAuthorize(
-	authorize func(context.Context, AuthRequest) (Identity, error),
+	authorize func(context.Context, AuthRequest) (handlers.Identity, error),
 ) func(context.Context, access.AuthRequest) (access.Identity, error) {
 	return func(ctx context.Context, r access.AuthRequest) (access.Identity, error) {
 		id, err := authorize(ctx, AuthRequest{
@@ -108,7 +86,7 @@ func adaptAuthorize(
 			Resume:       r.Resume,
 			Login:        r.Login,
 			Permission:   r.Permission,
-			Previous:     (*Identity)(r.Previous),
+			Previous:     (*handlers.Identity)(r.Previous),
 			TTL:          r.TTL,
 			Shared:       r.Shared,
 			GeneratedID:  r.GeneratedID,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server"
@@ -27,18 +28,18 @@ type door struct {
 	shut atomic.Bool
 }
 
-func (d *door) authorize(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+func (d *door) authorize(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 	switch {
 	case r.Previous != nil:
 		return *r.Previous, nil
 	case d.shut.Load() || string(r.Credentials) == "expired":
-		return server.Identity{}, errors.New("the token has expired")
+		return handlers.Identity{}, errors.New("the token has expired")
 	case string(r.Credentials) == "panic":
 		panic("a bug")
 	case string(r.Credentials) != "good" || r.Session == "" || r.Remote == "" || r.Transport == "":
-		return server.Identity{}, server.Errorf(baton.CodeNotAuthorised, "log in first")
+		return handlers.Identity{}, handlers.Errorf(baton.CodeNotAuthorised, "log in first")
 	}
-	return server.Identity{Name: "ada"}, nil
+	return handlers.Identity{Name: "ada"}, nil
 }
 
 func (c *testCluster) clientWith(token string, addrs ...string) *baton.Client {
@@ -194,12 +195,12 @@ func TestListenersNeedCredentials(t *testing.T) {
 }
 
 // whoami is an application that knows who calls, asks and freezes.
-func whoami(frozen *atomic.Value) *server.Mux {
-	mux := server.NewMux()
-	mux.Handle("who", func(tx *server.Tx, _ []byte) ([]byte, error) { return []byte(tx.Identity().Name), nil })
-	mux.HandleRead("who asks", func(v *server.View, _ []byte) ([]byte, error) { return []byte(v.Identity().Name), nil })
-	server.HandleLiveState(mux, server.LiveHooks[[]byte]{
-		Freeze: func(_ string, f server.Fence) ([]byte, error) {
+func whoami(frozen *atomic.Value) *handlers.Mux {
+	mux := handlers.NewMux()
+	mux.Handle("who", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return []byte(tx.Identity().Name), nil })
+	mux.HandleRead("who asks", func(v *handlers.View, _ []byte) ([]byte, error) { return []byte(v.Identity().Name), nil })
+	handlers.HandleLiveState(mux, handlers.LiveHooks[[]byte]{
+		Freeze: func(_ string, f handlers.Fence) ([]byte, error) {
 			frozen.Store(f.Identity)
 			return nil, nil
 		},
@@ -251,8 +252,8 @@ func TestEachClientHasItsIdentity(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Mux = whoami(new(atomic.Value))
-		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
-			return server.Identity{Name: string(r.Credentials)}, nil
+		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
+			return handlers.Identity{Name: string(r.Credentials)}, nil
 		}
 	}})
 

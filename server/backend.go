@@ -19,7 +19,7 @@ type SessionOptions struct {
 	Type string
 	// Secret is 32 bytes. By default it is random.
 	Secret []byte
-	// TTL is how long a session without a [SessionType] lives after its last use: a second to 90 days, or
+	// TTL is how long a session without a [handlers.SessionType] lives after its last use: a second to 90 days, or
 	// [baton.TTLNever]. The default is an hour.
 	TTL time.Duration
 	// Shared lets several clients attach at once.
@@ -54,9 +54,9 @@ func (n *Node) OpenSession(ctx context.Context, o SessionOptions) (id string, se
 // that the id was opened again or the session was recovered; then it is unknown
 // whether the call took effect.
 //
-// A handler that has a [Tx] must not call: two sessions could wait for each other, and the
+// A handler that has a [handlers.Tx] must not call: two sessions could wait for each other, and the
 // call would repeat when the handler runs again after a crash. Such a handler uses Tx.Send.
-// Call fails with BLOCKING_CALL if ctx derives from [Tx.Context].
+// Call fails with BLOCKING_CALL if ctx derives from [handlers.Tx.Context].
 func (n *Node) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 	if err := backend.CheckMethod(method); err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func (n *Node) Call(ctx context.Context, session, method string, payload []byte)
 // with NOT_READ_ONLY for a method that may write, and retries like [Node.Call].
 //
 // A query restarts the session's TTL, which costs at most eight log entries in one TTL. It writes nothing else to the
-// log, unless it has to activate a session for an application with live state; see [HandleLiveState].
+// log, unless it has to activate a session for an application with live state; see [handlers.HandleLiveState].
 func (n *Node) Query(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 	if err := backend.CheckMethod(method); err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (n *Node) Query(ctx context.Context, session, method string, payload []byte
 }
 
 // Push sends the clients of a session a durable message, from any node, as a [Node.Call] of a
-// handler with [Tx.Push] does.
+// handler with [handlers.Tx.Push] does.
 func (n *Node) Push(ctx context.Context, session string, payload []byte) error {
 	_, err := n.backend.Call(ctx, session, wire.PushMethod, payload)
 	return err

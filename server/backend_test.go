@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -24,21 +25,21 @@ func wantErrCode(t *testing.T, what string, err error, want wire.Code) {
 func TestBackEnd(t *testing.T) {
 	t.Parallel()
 	var c *testCluster
-	c = startCluster(t, testcluster.Options{Mux: func() *server.Mux {
-		mux := server.KV()
-		mux.Handle("add", func(tx *server.Tx, overflow []byte) ([]byte, error) {
+	c = startCluster(t, testcluster.Options{Mux: func() *handlers.Mux {
+		mux := handlers.KV()
+		mux.Handle("add", func(tx *handlers.Tx, overflow []byte) ([]byte, error) {
 			for i := range len(overflow) * (wire.AlarmsMax + 1) {
 				_ = tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil)
 			}
 			n, err := tx.Incr("n", 1)
 			return fmt.Append(nil, n), err
 		})
-		mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
-		mux.HandleRead("look", func(v *server.View, _ []byte) ([]byte, error) {
+		mux.OnAlarm(func(*handlers.Tx, string, []byte) error { return nil })
+		mux.HandleRead("look", func(v *handlers.View, _ []byte) ([]byte, error) {
 			n, _ := v.Get("n")
 			return fmt.Appendf(nil, "%s:%s", v.Identity().Name, n), nil
 		})
-		mux.Handle("nested", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		mux.Handle("nested", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			ctx, cancel := context.WithCancel(tx.Context())
 			defer cancel()
 			wantErrCode(t, "Push in a handler", c.Nodes[0].Push(ctx, tx.Session(), nil), wire.Code_BLOCKING_CALL)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -18,13 +19,13 @@ import (
 // once, while the session's owner is lost. The client gets what was pushed.
 func TestCallsFromNodes(t *testing.T) {
 	t.Parallel()
-	mux := func() *server.Mux {
-		mux := server.KV()
-		mux.Handle("count", func(tx *server.Tx, key []byte) ([]byte, error) {
+	mux := func() *handlers.Mux {
+		mux := handlers.KV()
+		mux.Handle("count", func(tx *handlers.Tx, key []byte) ([]byte, error) {
 			n, err := tx.Incr(string(key), 1)
 			return fmt.Append(nil, n), err
 		})
-		mux.Handle("refuse", func(*server.Tx, []byte) ([]byte, error) { return nil, baton.AppError("full", "no seat") })
+		mux.Handle("refuse", func(*handlers.Tx, []byte) ([]byte, error) { return nil, baton.AppError("full", "no seat") })
 		return mux
 	}
 	c := startCluster(t, testcluster.Options{Mux: mux})

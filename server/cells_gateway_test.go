@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -35,25 +36,25 @@ type gatewayTest struct {
 
 func configureGateways(i int, cfg *server.Config) {
 	cfg.Web, cfg.RedisAddr = &server.Web{}, "127.0.0.1:0"
-	cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
-		return server.Identity{Name: string(r.Credentials)}, nil
+	cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
+		return handlers.Identity{Name: string(r.Credentials)}, nil
 	}
-	cfg.Mux.Handle("count", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	cfg.Mux.Handle("count", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		n, err := tx.Incr("n", 1)
 		reply := strconv.AppendInt(nil, n, 10)
 		return reply, errors.Join(err, tx.Push(reply))
 	})
-	cfg.Mux.Handle("flood", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	cfg.Mux.Handle("flood", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		return nil, tx.Push([]byte(strings.Repeat("x", wire.PastPushBytesMax/3)))
 	})
-	cfg.Mux.Handle("finish", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	cfg.Mux.Handle("finish", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		return nil, errors.Join(tx.Push([]byte("0")), tx.Destroy())
 	})
-	cfg.Mux.HandleRead("wait", func(v *server.View, _ []byte) ([]byte, error) {
+	cfg.Mux.HandleRead("wait", func(v *handlers.View, _ []byte) ([]byte, error) {
 		<-v.Context().Done()
 		return nil, nil
 	})
-	cfg.Mux.HandleRead("cell", func(*server.View, []byte) ([]byte, error) { return strconv.AppendInt(nil, int64(i/3), 10), nil })
+	cfg.Mux.HandleRead("cell", func(*handlers.View, []byte) ([]byte, error) { return strconv.AppendInt(nil, int64(i/3), 10), nil })
 }
 
 // apiClient sends requests to the HTTP API of one node.

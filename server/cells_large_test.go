@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/archive"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -18,8 +18,8 @@ func TestLargeSessionChangesCells(t *testing.T) {
 	if testing.Short() {
 		size = 4_000_000
 	}
-	c := startCells(t, 2, func() *server.Mux {
-		mux := server.KV()
+	c := startCells(t, 2, func() *handlers.Mux {
+		mux := handlers.KV()
 		archive.Register(mux)
 		return mux
 	})

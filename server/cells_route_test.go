@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -30,9 +31,9 @@ type routeTest struct {
 	alarms       chan struct{}
 }
 
-func (r *routeTest) newMux() *server.Mux {
-	m := server.KV()
-	wait := server.Task(m, "wait", func(t *server.TaskCtx, _ int) (int, error) {
+func (r *routeTest) newMux() *handlers.Mux {
+	m := handlers.KV()
+	wait := handlers.Task(m, "wait", func(t *handlers.TaskCtx, _ int) (int, error) {
 		r.began <- t.Session()
 		select {
 		case <-r.finish:
@@ -41,24 +42,24 @@ func (r *routeTest) newMux() *server.Mux {
 			r.ended <- t.Session()
 			return 0, t.Err()
 		}
-	}, func(_ *server.Tx, attempt int, err error) error {
+	}, func(_ *handlers.Tx, attempt int, err error) error {
 		r.results <- attempt
 		return err
 	})
-	m.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, wait.Start(tx, 0) })
-	m.Handle("cancel", func(tx *server.Tx, _ []byte) ([]byte, error) { wait.Cancel(tx); return nil, nil })
-	m.Handle("add", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	m.Handle("start", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, wait.Start(tx, 0) })
+	m.Handle("cancel", func(tx *handlers.Tx, _ []byte) ([]byte, error) { wait.Cancel(tx); return nil, nil })
+	m.Handle("add", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		marks, _ := tx.Get("marks")
 		return fmt.Append(nil, len(marks)+1), tx.Put("marks", append(slices.Clip(marks), '.'))
 	})
-	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
+	m.HandleRead("count", func(v *handlers.View, _ []byte) ([]byte, error) {
 		marks, _ := v.Get("marks")
 		return fmt.Append(nil, len(marks)), nil
 	})
-	m.Handle("remind", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	m.Handle("remind", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		return nil, tx.SetAlarm("a", time.Now().Add(2*time.Second), nil)
 	})
-	m.OnAlarm(func(*server.Tx, string, []byte) error { r.alarms <- struct{}{}; return nil })
+	m.OnAlarm(func(*handlers.Tx, string, []byte) error { r.alarms <- struct{}{}; return nil })
 	return m
 }
 

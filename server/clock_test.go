@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
@@ -21,9 +22,9 @@ func TestWrongClock(t *testing.T) {
 	asked := make(chan time.Time, 8)
 	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		cfg.RedisAddr = "127.0.0.1:0"
-		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 			asked <- r.Now
-			return server.Identity{}, nil
+			return handlers.Identity{}, nil
 		}
 		if i == wrong {
 			clock := &laterClock{}

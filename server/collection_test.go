@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
@@ -18,10 +19,10 @@ import (
 
 func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 	t.Parallel()
-	notes, byText := server.List[[]byte]("notes"), server.Map[int64]("numbers")
+	notes, byText := handlers.List[[]byte]("notes"), handlers.Map[int64]("numbers")
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
-		cfg.Web, cfg.Mux = &server.Web{}, server.NewMux()
-		cfg.Mux.Handle("note", func(tx *server.Tx, text []byte) ([]byte, error) {
+		cfg.Web, cfg.Mux = &server.Web{}, handlers.NewMux()
+		cfg.Mux.Handle("note", func(tx *handlers.Tx, text []byte) ([]byte, error) {
 			n, err := notes.Append(tx, text)
 			return nil, errors.Join(err, byText.Set(tx, string(text), n))
 		})

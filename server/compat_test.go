@@ -18,6 +18,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
@@ -175,8 +176,8 @@ func readTree(t *testing.T, dir string) map[string][sha256.Size]byte {
 // openFormer opens the node of dir, alone, and a client.
 func openFormer(t *testing.T, ctx context.Context, dir string) (*Node, *baton.Client) {
 	t.Helper()
-	mux, items := KV(), List[[]byte]("items")
-	mux.Handle("append", func(tx *Tx, item []byte) (first []byte, err error) {
+	mux, items := handlers.KV(), handlers.List[[]byte]("items")
+	mux.Handle("append", func(tx *handlers.Tx, item []byte) (first []byte, err error) {
 		if _, err = items.Append(tx, item); err == nil {
 			first, _, err = items.Get(tx, 1)
 		}

@@ -1,9 +1,9 @@
-// Package server runs a node of a Baton cluster inside your program. A Mux
+// Package server runs a node of a Baton cluster inside your program. A [handlers.Mux]
 // holds your handlers. Package cli makes a whole program of it. [Open] returns
 // the [Node] itself, and [Run] serves until the process receives a signal to stop:
 //
-//	mux := server.NewMux()
-//	mux.Handle("add", func(tx *server.Tx, item []byte) ([]byte, error) { … })
+//	mux := handlers.NewMux()
+//	mux.Handle("add", func(tx *handlers.Tx, item []byte) ([]byte, error) { … })
 //	node, err := server.Open(ctx, server.Config{Mux: mux})
 //
 // Package baton is the client, and package admin operates a cluster.
@@ -27,6 +27,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/steady"
 	"github.com/baton-cluster/baton/internal/leader/director"
@@ -93,7 +94,7 @@ type Config struct {
 	// the code of a wrapped [Error]. Return [baton.ErrUnavailable] for a
 	// temporary failure: the client then retries. ctx ends after a few seconds,
 	// or when the client disconnects.
-	Authorize func(ctx context.Context, r AuthRequest) (Identity, error)
+	Authorize func(ctx context.Context, r AuthRequest) (handlers.Identity, error)
 	// UserRate limits the work that each user causes at this node, in bytes a second. The anonymous pages of
 	// one address count as one user. A call counts as its payload and 2 KiB; docs/reference/shares.md has the other
 	// amounts. Requests beyond the rate are delayed. Users with [baton.PermitInternal] are exempt, and so are
@@ -190,7 +191,7 @@ type Config struct {
 	// make it hold, follow from it. 0: that of the machine or, if it is less, of the container. Only Linux reports them.
 	MemoryLimit uint64
 	// SleepAfter is how long a session of this node is idle before it sleeps. It then has no owner and takes no memory,
-	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [HandleLiveState].
+	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [handlers.HandleLiveState].
 	// Near ByteBudget sessions sleep sooner. 0: a minute; negative: never.
 	SleepAfter time.Duration
 	// Backups, if set, gives the cluster a continuous backup, unless its policy has a target or was set by an operator.
@@ -202,7 +203,7 @@ type Config struct {
 	// Use s3.Open of the package server/backup/s3. nil: this node cannot write to such a target.
 	OpenBucket func(location, endpoint string) (backup.Target, error)
 	// Mux holds the application's handlers. The default is KV().
-	Mux *Mux
+	Mux *handlers.Mux
 	// HandlerTimeout bounds each run of a handler, query or hook with a transaction, but not
 	// tasks. At the limit the handler's context ends, and its result is discarded. Its
 	// session waits until it returns. 0: 10 s; negative: no limit.
@@ -299,7 +300,7 @@ func (c Config) check() (Config, error) {
 
 func (c *Config) setDefaults() {
 	if c.Mux == nil {
-		c.Mux = KV()
+		c.Mux = handlers.KV()
 	}
 	if c.Authorize == nil {
 		c.Authorize = noAuthorize

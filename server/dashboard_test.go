@@ -11,22 +11,22 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // dashboardMux has the method "fill", which gives a session more keys than are listed, an alarm and
 // a task. All their contents are the text "confidential".
-func dashboardMux(taskStarted chan<- struct{}) *server.Mux {
-	mux := server.NewMux()
-	mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
-	task := server.Task(mux, "export", func(t *server.TaskCtx, _ string) (string, error) {
+func dashboardMux(taskStarted chan<- struct{}) *handlers.Mux {
+	mux := handlers.NewMux()
+	mux.OnAlarm(func(*handlers.Tx, string, []byte) error { return nil })
+	task := handlers.Task(mux, "export", func(t *handlers.TaskCtx, _ string) (string, error) {
 		taskStarted <- struct{}{}
 		<-t.Done()
 		return "", t.Err()
-	}, func(*server.Tx, string, error) error { return nil })
-	server.Handle(mux, baton.Method[string, bool]("fill"), func(tx *server.Tx, text string) (bool, error) {
+	}, func(*handlers.Tx, string, error) error { return nil })
+	handlers.Handle(mux, baton.Method[string, bool]("fill"), func(tx *handlers.Tx, text string) (bool, error) {
 		for i := range admin.SessionKeysMax + 1 {
 			if err := tx.Put(fmt.Sprintf("k%03d", i), []byte(text)); err != nil {
 				return false, err
@@ -42,7 +42,7 @@ func dashboardMux(taskStarted chan<- struct{}) *server.Mux {
 
 func TestDashboard(t *testing.T) {
 	ctx, taskStarted := rig.Context(t), make(chan struct{}, 16)
-	c := startCluster(t, testcluster.Options{Mux: func() *server.Mux { return dashboardMux(taskStarted) }})
+	c := startCluster(t, testcluster.Options{Mux: func() *handlers.Mux { return dashboardMux(taskStarted) }})
 	operator := c.Admin()
 	createToken := func(role string) string {
 		text, _, err := operator.CreateAPIToken(ctx, admin.APITokenRequest{Name: role, Role: role})

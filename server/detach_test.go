@@ -6,14 +6,15 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // TestPushesBeforeALeaveComeOnce: a program that has received pushes leaves its session. The
 // next one does not get them again.
 func TestPushesBeforeALeaveComeOnce(t *testing.T) {
 	t.Parallel()
-	mux := NewMux()
-	mux.Handle("push two", func(tx *Tx, round []byte) ([]byte, error) {
+	mux := handlers.NewMux()
+	mux.Handle("push two", func(tx *handlers.Tx, round []byte) ([]byte, error) {
 		return nil, errors.Join(tx.Push(append(round, " first"...)), tx.Push(append(round, " second"...)))
 	})
 	n, c := openSole(t, mux)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -131,9 +132,9 @@ func (r *rawClient) call(seq, ack uint64, attempt uint32, method, payload string
 }
 
 // counts is a mux whose count adds one to a key.
-func counts() *server.Mux {
-	mux := server.KV()
-	mux.Handle("count", func(tx *server.Tx, key []byte) ([]byte, error) {
+func counts() *handlers.Mux {
+	mux := handlers.KV()
+	mux.Handle("count", func(tx *handlers.Tx, key []byte) ([]byte, error) {
 		n, err := tx.Incr(string(key), 1)
 		return fmt.Append(nil, n), err
 	})
@@ -206,7 +207,7 @@ func TestRetryWhileTheHandlerRunsAtTheFormerOwner(t *testing.T) {
 	var held atomic.Bool
 	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		cfg.Mux = counts()
-		cfg.Mux.Handle("slow", func(tx *server.Tx, key []byte) ([]byte, error) {
+		cfg.Mux.Handle("slow", func(tx *handlers.Tx, key []byte) ([]byte, error) {
 			n, err := tx.Incr(string(key), 1)
 			if held.CompareAndSwap(false, true) {
 				entered <- i

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -53,9 +54,9 @@ func embed(c *Config) (e *embedding, err error) {
 }
 
 // authorize is noAuthorize, except that clients with the token may also open sessions.
-func (e *embedding) authorize(ctx context.Context, r AuthRequest) (Identity, error) {
+func (e *embedding) authorize(ctx context.Context, r AuthRequest) (handlers.Identity, error) {
 	if subtle.ConstantTimeCompare(r.Credentials, []byte(e.token)) == 1 {
-		return Identity{}, nil
+		return handlers.Identity{}, nil
 	}
 	return noAuthorize(ctx, r)
 }

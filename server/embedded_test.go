@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -15,7 +16,7 @@ import (
 func TestEmbeddedNode(t *testing.T) {
 	t.Parallel()
 	ctx := rig.Context(t)
-	node, err := server.Open(ctx, server.Config{Mux: server.KV()})
+	node, err := server.Open(ctx, server.Config{Mux: handlers.KV()})
 	rig.Must(t, err)
 	defer node.Close()
 	open := func(cfg baton.ClientConfig) error {

@@ -8,14 +8,15 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
 // An embedded node needs no configuration.
 func ExampleOpen() {
 	ctx := context.Background()
-	mux := server.NewMux()
-	mux.Handle("greet", func(_ *server.Tx, name []byte) ([]byte, error) { return append([]byte("hello, "), name...), nil })
+	mux := handlers.NewMux()
+	mux.Handle("greet", func(_ *handlers.Tx, name []byte) ([]byte, error) { return append([]byte("hello, "), name...), nil })
 	node, err := server.Open(ctx, server.Config{Mux: mux})
 	if err != nil {
 		log.Fatal(err)
@@ -28,19 +29,19 @@ func ExampleOpen() {
 }
 
 // An order is charged once, and then waits up to three days for an approval.
-func ExampleStep() {
+func Example_workflow() {
 	ctx := context.Background()
-	mux := server.NewMux()
+	mux := handlers.NewMux()
 	ended := make(chan string, 1)
-	checkout := server.Task(mux, "checkout", func(t *server.TaskCtx, cents int) (string, error) {
-		receipt, err := server.Step(t, "charge", func(context.Context, string) (string, error) {
+	checkout := handlers.Task(mux, "checkout", func(t *handlers.TaskCtx, cents int) (string, error) {
+		receipt, err := handlers.Step(t, "charge", func(context.Context, string) (string, error) {
 			fmt.Println("charging", cents)
 			return "r-1", nil
 		})
 		if err != nil {
 			return "", err
 		}
-		manager, ok, err := server.WaitFor[string](t, "approval", 72*time.Hour)
+		manager, ok, err := handlers.WaitFor[string](t, "approval", 72*time.Hour)
 		if err != nil {
 			return "", err // the task waits, and then runs again without another charge
 		}
@@ -48,12 +49,12 @@ func ExampleStep() {
 			return receipt + " was not approved in time", nil
 		}
 		return receipt + " was approved by " + manager, nil
-	}, func(_ *server.Tx, result string, _ error) error {
+	}, func(_ *handlers.Tx, result string, _ error) error {
 		ended <- result
 		return nil
 	})
-	mux.Handle("place", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, checkout.Start(tx, 350) })
-	mux.Handle("approve", func(tx *server.Tx, manager []byte) ([]byte, error) {
+	mux.Handle("place", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, checkout.Start(tx, 350) })
+	mux.Handle("approve", func(tx *handlers.Tx, manager []byte) ([]byte, error) {
 		return nil, checkout.Resolve(tx, "approval", string(manager))
 	})
 
@@ -73,8 +74,8 @@ func ExampleStep() {
 
 func ExampleRun() {
 	server.Supervise()
-	mux := server.NewMux()
-	mux.Handle("vote", func(tx *server.Tx, name []byte) ([]byte, error) {
+	mux := handlers.NewMux()
+	mux.Handle("vote", func(tx *handlers.Tx, name []byte) ([]byte, error) {
 		votes, err := tx.Incr(string(name), 1)
 		return strconv.AppendInt(nil, votes, 10), err
 	})
@@ -86,15 +87,4 @@ func ExampleRun() {
 	if err != nil {
 		log.Fatal(err)
 	}
-}
-
-func ExampleMux_Use() {
-	mux := server.NewMux()
-	mux.Use(func(next server.Invoker) server.Invoker {
-		return func(r server.Request) ([]byte, error) {
-			reply, err := next(r)
-			slog.Info("handled", "kind", r.Kind, "method", r.Method, "user", r.Fence.Identity, "err", err)
-			return reply, err
-		}
-	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -23,18 +24,18 @@ import (
 )
 
 // heldTaskMux has the method "start". Its task passes a step and a sleep, and is then held because it fails before both.
-func heldTaskMux() *server.Mux {
-	mux := server.KV()
+func heldTaskMux() *handlers.Mux {
+	mux := handlers.KV()
 	var hasCharged atomic.Bool
-	task := server.Task(mux, "checkout", func(t *server.TaskCtx, _ string) (string, error) {
+	task := handlers.Task(mux, "checkout", func(t *handlers.TaskCtx, _ string) (string, error) {
 		if hasCharged.Load() {
 			return "", errors.New("confidential error")
 		}
-		_, _ = server.Step(t, "charge", func(context.Context, string) (string, error) { return "confidential receipt", nil })
+		_, _ = handlers.Step(t, "charge", func(context.Context, string) (string, error) { return "confidential receipt", nil })
 		hasCharged.Store(true)
-		return "", server.Sleep(t, "cool-off", time.Millisecond)
-	}, func(*server.Tx, string, error) error { return nil })
-	mux.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, "") })
+		return "", handlers.Sleep(t, "cool-off", time.Millisecond)
+	}, func(*handlers.Tx, string, error) error { return nil })
+	mux.Handle("start", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, "") })
 	return mux
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -179,7 +180,7 @@ func TestForeignKeysAreFatal(t *testing.T) {
 	dir := t.TempDir()
 	cfg := server.Config{
 		Name: "n1", Data: filepath.Join(dir, "data"), PKI: filepath.Join(dir, "pki"),
-		UserAddr: "127.0.0.1:0", MgmtAddr: rig.FreeAddr(t), Expect: 1, Profile: "local", Mux: server.KV(),
+		UserAddr: "127.0.0.1:0", MgmtAddr: rig.FreeAddr(t), Expect: 1, Profile: "local", Mux: handlers.KV(),
 	}
 	for _, certs := range []string{"pki", "other"} {
 		rig.Must(t, pki.Init(filepath.Join(dir, certs)))

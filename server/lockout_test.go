@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -78,7 +79,7 @@ func (m *machines) add(name string) int {
 		RedisPassword: "not on the disk",
 		Web:           &server.Web{},
 		Profile:       "local",
-		Mux:           server.KV(),
+		Mux:           handlers.KV(),
 		NoSpreading:   true,
 	}
 	m.configs = append(m.configs, cfg)

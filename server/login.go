@@ -2,75 +2,11 @@ package server
 
 import (
 	"context"
-	"encoding/json"
-	"slices"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/handler"
 )
-
-// Login is a user who wants to use a session without its secret; see [SessionType].
-type Login struct {
-	// Session is the session's id.
-	Session string
-	// User is the Name that Config.Authorize has returned. It is never empty.
-	User string
-	// Claims is the JSON object in Identity.Claims, such as the claims of a JSON Web Token. It is {} if there are none.
-	Claims json.RawMessage
-	// Opener is the identity with which the session was opened. It is empty if there is none, or no session.
-	Opener string
-	// StateVersion is the version of the session's state. It may be below that of this node, because a login runs no upgrade.
-	StateVersion uint32
-}
-
-// Expel puts a user out who has come by a login. When this handler's changes commit, the user's streams end, and get no push
-// of this handler. The user's next request asks [SessionType].Authorize again, so change the state from which that decides in
-// the same handler. The session's [Listing] loses the user's tag. Tickets and secrets stay valid. Expel fails with
-// BAD_REQUEST for an empty identity, and with TOO_MANY beyond 1,024 users.
-func (tx *Tx) Expel(identity string) error { return tx.tx.Expel(identity) }
-
-func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {
-	hook := a.typeOf(v.Session()).Authorize
-	if hook == nil {
-		return 0, handler.ErrNoAuthorizer
-	}
-	p, err := hook(
-		&View{v},
-		Login{
-			Session:      v.Session(),
-			User:         v.Fence().Identity,
-			Claims:       claimsOrEmpty(s.Claims),
-			Opener:       s.Opener,
-			StateVersion: s.StateVersion,
-		},
-	)
-	return wire.Permission(p), err
-}
-
-func (a application) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, error) {
-	t := a.typeOf(v.Session())
-	switch {
-	case t.Authorize == nil:
-		return 0, handler.ErrNoAuthorizer
-	case t.AuthorizeOpen == nil:
-		return 0, nil
-	}
-	ok, err := t.AuthorizeOpen(v.Context(), Login{Session: v.Session(), User: v.Fence().Identity, Claims: claimsOrEmpty(claims)})
-	if err != nil || !ok {
-		return 0, err
-	}
-	return t.TTL, nil
-}
-
-func claimsOrEmpty(claims []byte) json.RawMessage {
-	if len(claims) == 0 {
-		return json.RawMessage("{}")
-	}
-	return slices.Clone(claims)
-}
 
 // callLogin passes a login to a node of the session's cell.
 var callLogin = peer.Method[*wire.LoginReq, *wire.LoginResp]{Name: "cell.login", ServedBy: peer.NodeOfCell, Lane: peer.SessionLane}

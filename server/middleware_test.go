@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
@@ -15,14 +15,14 @@ import (
 func TestMiddleware(t *testing.T) {
 	t.Parallel()
 	seen := make(chan string, 16)
-	record := func(next server.Invoker) server.Invoker {
-		return func(r server.Request) ([]byte, error) {
+	record := func(next handlers.Invoker) handlers.Invoker {
+		return func(r handlers.Request) ([]byte, error) {
 			seen <- fmt.Sprint(r.Kind, " ", r.Method, " of ", r.Fence.Session)
 			return next(r)
 		}
 	}
-	refuse := func(next server.Invoker) server.Invoker {
-		return func(r server.Request) ([]byte, error) {
+	refuse := func(next handlers.Invoker) handlers.Invoker {
+		return func(r handlers.Request) ([]byte, error) {
 			reply, err := next(r)
 			if string(r.Payload) == "refuse" {
 				return nil, baton.ErrPermissionDenied
@@ -30,15 +30,15 @@ func TestMiddleware(t *testing.T) {
 			return reply, errors.Join(err, r.Context().Err())
 		}
 	}
-	c := startCluster(t, testcluster.Options{Mux: func() *server.Mux {
-		mux := server.KV()
+	c := startCluster(t, testcluster.Options{Mux: func() *handlers.Mux {
+		mux := handlers.KV()
 		mux.Use(record, refuse)
-		mux.Handle("count", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		mux.Handle("count", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			_, err := tx.Incr("n", 1)
 			return nil, err
 		})
-		mux.Handle("remind", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, tx.SetAlarm("bell", time.Now(), nil) })
-		mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
+		mux.Handle("remind", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, tx.SetAlarm("bell", time.Now(), nil) })
+		mux.OnAlarm(func(*handlers.Tx, string, []byte) error { return nil })
 		return mux
 	}})
 

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
@@ -27,17 +27,17 @@ type liveNode struct {
 	lost int // sessions that came without their live state
 }
 
-func (l *liveNode) mux() *server.Mux {
-	m := server.KV()
-	m.Handle("append", func(tx *server.Tx, p []byte) ([]byte, error) {
+func (l *liveNode) mux() *handlers.Mux {
+	m := handlers.KV()
+	m.Handle("append", func(tx *handlers.Tx, p []byte) ([]byte, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		id := tx.Fence().Session
 		l.live[id] = append(l.live[id], p...)
 		return []byte(string(l.live[id])), nil
 	})
-	server.HandleLiveState(m, server.LiveHooks[[]byte]{
-		Freeze: func(session string, _ server.Fence) ([]byte, error) {
+	handlers.HandleLiveState(m, handlers.LiveHooks[[]byte]{
+		Freeze: func(session string, _ handlers.Fence) ([]byte, error) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			live := l.live[session]
@@ -62,7 +62,7 @@ func TestLiveStateMovesWithItsSession(t *testing.T) {
 	t.Parallel()
 	var apps []*liveNode
 	var mu sync.Mutex
-	c := startCluster(t, testcluster.Options{Mux: func() *server.Mux {
+	c := startCluster(t, testcluster.Options{Mux: func() *handlers.Mux {
 		l := &liveNode{live: map[string][]byte{}}
 		mu.Lock()
 		defer mu.Unlock()

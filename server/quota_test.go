@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -16,9 +17,9 @@ func TestQuotas(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), formerTime)
 	defer cancel()
-	n, _ := openSole(t, KV(), func(cfg *Config) {
-		cfg.Authorize = func(_ context.Context, r AuthRequest) (Identity, error) {
-			return Identity{Name: string(r.Credentials)}, nil
+	n, _ := openSole(t, handlers.KV(), func(cfg *Config) {
+		cfg.Authorize = func(_ context.Context, r AuthRequest) (handlers.Identity, error) {
+			return handlers.Identity{Name: string(r.Credentials)}, nil
 		}
 	})
 	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{n.mgmt.Addr().String()}, PKI: n.cfg.PKI})
@@ -72,11 +73,13 @@ func TestQuotas(t *testing.T) {
 // TestAlarmHasAnIdentity: that of the client that opened the session.
 func TestAlarmHasAnIdentity(t *testing.T) {
 	t.Parallel()
-	mux := NewMux()
-	mux.Handle("later", func(tx *Tx, _ []byte) ([]byte, error) { return nil, tx.SetAlarm("a", time.Now(), nil) })
-	mux.OnAlarm(func(tx *Tx, _ string, _ []byte) error { return tx.Push([]byte(tx.Identity().Name)) })
+	mux := handlers.NewMux()
+	mux.Handle("later", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, tx.SetAlarm("a", time.Now(), nil) })
+	mux.OnAlarm(func(tx *handlers.Tx, _ string, _ []byte) error { return tx.Push([]byte(tx.Identity().Name)) })
 	n, _ := openSole(t, mux, func(cfg *Config) {
-		cfg.Authorize = func(context.Context, AuthRequest) (Identity, error) { return Identity{Name: "ada"}, nil }
+		cfg.Authorize = func(context.Context, AuthRequest) (handlers.Identity, error) {
+			return handlers.Identity{Name: "ada"}, nil
+		}
 	})
 	c, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: []string{n.userAddr}, PKI: n.cfg.PKI})
 	check(t, err)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
@@ -127,7 +128,7 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 		disks[i] = &gatedLog{}
 		cfg.Disk = disks[i]
 		cfg.RedisAddr = "127.0.0.1:0"
-		cfg.Mux.Handle("wait", func(*server.Tx, []byte) ([]byte, error) {
+		cfg.Mux.Handle("wait", func(*handlers.Tx, []byte) ([]byte, error) {
 			close(running)
 			<-end
 			return nil, nil

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -67,7 +68,7 @@ func TestKilledRestore(t *testing.T) {
 			MgmtAddr: rig.FreeAddr(t),
 			Expect:   1,
 			Profile:  "local",
-			Mux:      server.KV(),
+			Mux:      handlers.KV(),
 		}
 		founding := recovery.FoundingConfig{Data: dir, PKI: certs, MgmtAddr: cfg.MgmtAddr}
 		wantCode(t, recovery.CheckFounding(ctx, founding, func(time.Duration) {}), wire.Code_INTERNAL)

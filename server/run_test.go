@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 )
@@ -41,7 +42,7 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	for _, stop := range []func(){func() { send(syscall.SIGTERM) }, cancel} {
 		log := &runLog{started: make(chan struct{}), reloaded: make(chan struct{}, 1)}
 		cfg := server.Config{
-			Mux:  server.KV(),
+			Mux:  handlers.KV(),
 			Data: data,
 			Log:  slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/task"
 )
 
 const (
@@ -175,3 +176,21 @@ func (n *Node) Leave(ctx context.Context) error {
 
 // Left reports whether the node has left the cluster: see Leave.
 func (n *Node) Left() bool { return n.departure.HasLeft() }
+
+// awaitTasks waits until a node's attempts have ended, for at most grace.
+func awaitTasks(ctx context.Context, tasks *task.Runner, grace time.Duration, clock env.Clock, log *slog.Logger) {
+	tasks.Drain()
+	running := tasks.Stats().Running
+	if running == 0 {
+		return
+	}
+	log.Info("waiting for tasks to finish", "tasks", running, "for", max(grace, 0))
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer clock.AfterFunc(grace, cancel).Stop()
+	select {
+	case <-tasks.Idle():
+	case <-ctx.Done():
+		log.Warn("tasks are cut off, and continue on other nodes from their checkpoints", "tasks", tasks.Stats().Running)
+	}
+}

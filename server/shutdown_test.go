@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/pki"
 )
 
@@ -19,7 +20,7 @@ func check(t *testing.T, err error) {
 }
 
 // openSole starts a cluster of one node, and a client of it.
-func openSole(t *testing.T, mux *Mux, edits ...func(*Config)) (*Node, *baton.Client) {
+func openSole(t *testing.T, mux *handlers.Mux, edits ...func(*Config)) (*Node, *baton.Client) {
 	t.Helper()
 	dir := t.TempDir()
 	ca := filepath.Join(dir, "pki")
@@ -51,7 +52,7 @@ func openSole(t *testing.T, mux *Mux, edits ...func(*Config)) (*Node, *baton.Cli
 // TestOwnedIsACount: a shutdown waits for as long as the number falls.
 func TestOwnedIsACount(t *testing.T) {
 	t.Parallel()
-	n, c := openSole(t, KV())
+	n, c := openSole(t, handlers.KV())
 	for i := range 3 {
 		_, err := c.Open(t.Context(), baton.OpenOptions{ID: fmt.Sprint("s", i)})
 		check(t, err)
@@ -65,7 +66,7 @@ func TestOwnedIsACount(t *testing.T) {
 // node's end themselves.
 func TestShutdownLeavesHandlersBehind(t *testing.T) {
 	t.Parallel()
-	mux := KV()
+	mux := handlers.KV()
 	running, release, closed := make(chan struct{}, 3), make(chan struct{}), make(chan error, 1)
 	defer close(release)
 	var n *Node
@@ -73,9 +74,9 @@ func TestShutdownLeavesHandlersBehind(t *testing.T) {
 		running <- struct{}{}
 		<-release
 	}
-	mux.Handle("hang", func(*Tx, []byte) ([]byte, error) { hang(); return nil, nil })
-	mux.HandleRead("hang.read", func(*View, []byte) ([]byte, error) { hang(); return nil, nil })
-	mux.Handle("close", func(*Tx, []byte) ([]byte, error) {
+	mux.Handle("hang", func(*handlers.Tx, []byte) ([]byte, error) { hang(); return nil, nil })
+	mux.HandleRead("hang.read", func(*handlers.View, []byte) ([]byte, error) { hang(); return nil, nil })
+	mux.Handle("close", func(*handlers.Tx, []byte) ([]byte, error) {
 		running <- struct{}{}
 		err := n.Close()
 		closed <- err

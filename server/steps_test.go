@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -33,22 +34,22 @@ func TestStoppingNodeWaitsForOneStep(t *testing.T) {
 	defer noteStopping()
 	var attempts atomic.Int64
 	newConfig := func(dir string) server.Config {
-		mux := server.NewMux()
-		flow := server.Task(mux, "flow", func(task *server.TaskCtx, _ int) (_ int, err error) {
+		mux := handlers.NewMux()
+		flow := handlers.Task(mux, "flow", func(task *handlers.TaskCtx, _ int) (_ int, err error) {
 			attempts.Add(1)
 			for _, name := range []string{"first", "second"} {
-				_, err = server.Step(task, name, func(context.Context, string) (int, error) {
+				_, err = handlers.Step(task, name, func(context.Context, string) (int, error) {
 					steps <- name
 					<-stopping.Done()
 					return 0, nil
 				})
 			}
 			return 0, err
-		}, func(_ *server.Tx, _ int, err error) error {
+		}, func(_ *handlers.Tx, _ int, err error) error {
 			ended <- err
 			return nil
-		}, server.TaskAttempts(1))
-		mux.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, flow.Start(tx, 0) })
+		}, handlers.TaskAttempts(1))
+		mux.Handle("start", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, flow.Start(tx, 0) })
 		log := slog.New(slog.NewTextHandler(lineWatcher{"waiting for tasks to finish", noteStopping}, nil))
 		return server.Config{Data: dir, Mux: mux, Log: log}
 	}

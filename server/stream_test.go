@@ -8,8 +8,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
@@ -17,10 +17,10 @@ import (
 var echoStream = baton.Stream[struct{}, int, int]("numbers")
 
 // echoMux returns handlers that count and echo the messages of a stream.
-func echoMux() *server.Mux {
-	mux := server.KV()
-	server.HandleStream(mux, echoStream, server.StreamHooks[struct{}, int, int]{
-		Message: func(tx *server.Tx, s *server.Stream[int], m int) error {
+func echoMux() *handlers.Mux {
+	mux := handlers.KV()
+	handlers.HandleStream(mux, echoStream, handlers.StreamHooks[struct{}, int, int]{
+		Message: func(tx *handlers.Tx, s *handlers.Stream[int], m int) error {
 			if _, err := tx.Incr("n", 1); err != nil {
 				return err
 			}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 type xmlCodec struct{}
@@ -20,17 +20,17 @@ type xmlText struct {
 }
 
 func TestTaskCodecEncodesInputAndResult(t *testing.T) {
-	newMux := func() *server.Mux {
-		mux := server.NewMux()
-		greet := server.Task(mux, "greet",
-			func(_ *server.TaskCtx, in xmlText) (xmlText, error) { return xmlText{"hello " + in.Text}, nil },
-			func(tx *server.Tx, out xmlText, err error) error {
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		greet := handlers.Task(mux, "greet",
+			func(_ *handlers.TaskCtx, in xmlText) (xmlText, error) { return xmlText{"hello " + in.Text}, nil },
+			func(tx *handlers.Tx, out xmlText, err error) error {
 				if err != nil || out.Text != "hello ada" {
 					t.Errorf("the result is %q, %v", out.Text, err)
 				}
 				return tx.Push([]byte(out.Text))
-			}, server.TaskCodec(xmlCodec{}))
-		mux.Handle("start", func(tx *server.Tx, name []byte) ([]byte, error) { return nil, greet.Start(tx, xmlText{string(name)}) })
+			}, handlers.TaskCodec(xmlCodec{}))
+		mux.Handle("start", func(tx *handlers.Tx, name []byte) ([]byte, error) { return nil, greet.Start(tx, xmlText{string(name)}) })
 		return mux
 	}
 	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -46,13 +47,13 @@ func TestTraces(t *testing.T) {
 	t.Parallel()
 	ctx, spans := rig.Context(t), tracetest.NewSpanRecorder()
 	provider := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))
-	tracer, mux := provider.Tracer("test"), server.KV()
-	work := server.Task(mux, "work", func(t *server.TaskCtx, _ int) (int, error) {
+	tracer, mux := provider.Tracer("test"), handlers.KV()
+	work := handlers.Task(mux, "work", func(t *handlers.TaskCtx, _ int) (int, error) {
 		_, span := tracer.Start(t, "model")
 		span.End()
 		return 0, nil
-	}, func(*server.Tx, int, error) error { return nil })
-	mux.Handle("order", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	}, func(*handlers.Tx, int, error) error { return nil })
+	mux.Handle("order", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		_, span := tracer.Start(tx.Context(), "database")
 		span.End()
 		if err := tx.Send("other", "note", nil); err != nil {
@@ -60,7 +61,7 @@ func TestTraces(t *testing.T) {
 		}
 		return nil, work.Start(tx, 0)
 	})
-	mux.Handle("note", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
+	mux.Handle("note", func(*handlers.Tx, []byte) ([]byte, error) { return nil, nil })
 	c := startCluster(
 		t,
 		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Mux, cfg.TracerProvider, cfg.Web = mux, provider, &server.Web{} }},

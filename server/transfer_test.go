@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -36,16 +37,16 @@ func newBulk(size int) *bulk {
 
 // mux is one node's: "hold" makes the live state, "held" says whether the node
 // has it as it was made.
-func (b *bulk) mux() *server.Mux {
-	m := server.KV()
+func (b *bulk) mux() *handlers.Mux {
+	m := handlers.KV()
 	live := map[string][]byte{}
-	m.Handle("hold", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	m.Handle("hold", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		live[tx.Fence().Session] = b.whole
 		return nil, nil
 	})
-	m.Handle("held", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	m.Handle("held", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if bytes.Equal(live[tx.Fence().Session], b.whole) {
@@ -53,8 +54,8 @@ func (b *bulk) mux() *server.Mux {
 		}
 		return []byte("no"), nil
 	})
-	server.HandleLiveState(m, server.LiveHooks[[]byte]{
-		Freeze: func(session string, _ server.Fence) ([]byte, error) {
+	handlers.HandleLiveState(m, handlers.LiveHooks[[]byte]{
+		Freeze: func(session string, _ handlers.Fence) ([]byte, error) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			held := live[session]

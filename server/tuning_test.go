@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -20,8 +21,8 @@ func TestTuningOverridesTheConfiguration(t *testing.T) {
 		cfg.HandlerTimeout = -1
 		cfg.SleepAfter = -1
 		cfg.ConfirmedReads = true
-		cfg.Mux = server.KV()
-		cfg.Mux.Handle("hang", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		cfg.Mux = handlers.KV()
+		cfg.Mux.Handle("hang", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			<-tx.Context().Done()
 			return nil, nil
 		})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
@@ -32,9 +33,9 @@ func TestUserRate(t *testing.T) {
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.UserRate = 1
 		cfg.Log = slog.New(slog.NewTextHandler(delayed, nil))
-		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
+		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (handlers.Identity, error) {
 			if string(r.Credentials) == "backend" {
-				return server.Identity{Name: "backend", Permission: baton.PermitInternal}, nil
+				return handlers.Identity{Name: "backend", Permission: baton.PermitInternal}, nil
 			}
 			return byName(ctx, r)
 		}
@@ -108,9 +109,9 @@ func TestUserRate(t *testing.T) {
 func TestHandlerWritesAreCharged(t *testing.T) {
 	t.Parallel()
 	delayed := make(delayedUsers, 16)
-	newMux := func() *server.Mux {
-		mux := server.NewMux()
-		mux.Handle("fill", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, tx.Put("k", make([]byte, 600<<10)) })
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		mux.Handle("fill", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, tx.Put("k", make([]byte, 600<<10)) })
 		return mux
 	}
 	const rate = 1 << 20

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 func TestValuesThatWouldChangeAreNotStored(t *testing.T) {
@@ -25,21 +25,21 @@ func TestValuesThatWouldChangeAreNotStored(t *testing.T) {
 			}
 		}
 	}
-	newMux := func() *server.Mux {
-		mux := server.NewMux()
-		run := func(t *server.TaskCtx, _ object) (object, error) {
-			_, stepErr := server.Step(t, "step", func(context.Context, string) (object, error) { return bad, nil })
-			_, commitErr := server.Commit(t, "commit", method, bad)
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		run := func(t *handlers.TaskCtx, _ object) (object, error) {
+			_, stepErr := handlers.Step(t, "step", func(context.Context, string) (object, error) { return bad, nil })
+			_, commitErr := handlers.Commit(t, "commit", method, bad)
 			expectRefusals(stepErr, commitErr, t.Checkpoint(bad))
 			return bad, nil
 		}
-		task := server.Task(mux, "task", run, func(_ *server.Tx, _ object, err error) error {
+		task := handlers.Task(mux, "task", run, func(_ *handlers.Tx, _ object, err error) error {
 			expectRefusals(err)
 			return nil
 		})
-		mux.Handle("write", func(tx *server.Tx, _ []byte) ([]byte, error) {
-			_, err := server.List[object]("list").Append(tx, bad)
-			expectRefusals(err, server.Key[object]("key").Set(tx, bad), server.Map[object]("map").Set(tx, "a", bad))
+		mux.Handle("write", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
+			_, err := handlers.List[object]("list").Append(tx, bad)
+			expectRefusals(err, handlers.Key[object]("key").Set(tx, bad), handlers.Map[object]("map").Set(tx, "a", bad))
 			expectRefusals(method.Send(tx, "s", bad), task.Start(tx, bad), task.Resolve(tx, "wait", bad))
 			return nil, task.Start(tx, nil)
 		})
@@ -60,36 +60,36 @@ func TestOlderTypeKeepsFieldsOfNewerType(t *testing.T) {
 	type older struct{ Name string }
 	type newer struct{ Name, Phone string }
 	var hasUpgrade atomic.Bool
-	newMux := func() *server.Mux {
-		mux := server.NewMux()
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
 		if hasUpgrade.Load() {
-			mux.SetStateVersion(1, func(tx *server.Tx, _ uint32) error {
-				return errors.Join(server.List[older]("list").Set(tx, 1, older{"d"}), server.Key[older]("key").Set(tx, older{"d"}))
+			mux.SetStateVersion(1, func(tx *handlers.Tx, _ uint32) error {
+				return errors.Join(handlers.List[older]("list").Set(tx, 1, older{"d"}), handlers.Key[older]("key").Set(tx, older{"d"}))
 			})
 		}
-		mux.Handle("newer", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		mux.Handle("newer", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			v := newer{"a", "555"}
-			_, err := server.List[newer]("list").Append(tx, v)
-			return nil, errors.Join(err, server.Key[newer]("key").Set(tx, v), server.Map[newer]("map").Set(tx, "a", v))
+			_, err := handlers.List[newer]("list").Append(tx, v)
+			return nil, errors.Join(err, handlers.Key[newer]("key").Set(tx, v), handlers.Map[newer]("map").Set(tx, "a", v))
 		})
-		mux.Handle("older", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		mux.Handle("older", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			v := older{"b"}
 			return nil, errors.Join(
-				server.List[older]("list").Set(tx, 1, v), server.Key[older]("key").Set(tx, v), server.Map[older]("map").Set(tx, "a", v))
+				handlers.List[older]("list").Set(tx, 1, v), handlers.Key[older]("key").Set(tx, v), handlers.Map[older]("map").Set(tx, "a", v))
 		})
-		mux.Handle("delete", func(tx *server.Tx, _ []byte) ([]byte, error) {
-			key, items := server.Key[older]("key"), server.Map[older]("map")
+		mux.Handle("delete", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
+			key, items := handlers.Key[older]("key"), handlers.Map[older]("map")
 			key.Delete(tx)
 			_, err := items.Delete(tx, "a")
 			return nil, errors.Join(err, key.Set(tx, older{"c"}), items.Set(tx, "a", older{"c"}))
 		})
-		mux.Handle("drop", func(tx *server.Tx, _ []byte) ([]byte, error) {
-			return nil, errors.Join(server.List[any]("list").Set(tx, 1, nil), server.List[older]("list").Set(tx, 1, older{"c"}))
+		mux.Handle("drop", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
+			return nil, errors.Join(handlers.List[any]("list").Set(tx, 1, nil), handlers.List[older]("list").Set(tx, 1, older{"c"}))
 		})
-		mux.Handle("read", func(tx *server.Tx, _ []byte) ([]byte, error) {
-			a, keyErr := server.Key[newer]("key").Get(tx)
-			b, _, mapErr := server.Map[newer]("map").Get(tx, "a")
-			c, _, listErr := server.List[newer]("list").Get(tx, 1)
+		mux.Handle("read", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
+			a, keyErr := handlers.Key[newer]("key").Get(tx)
+			b, _, mapErr := handlers.Map[newer]("map").Get(tx, "a")
+			c, _, listErr := handlers.List[newer]("list").Get(tx, 1)
 			return []byte(a.Name + a.Phone + b.Name + b.Phone + c.Name + c.Phone), errors.Join(keyErr, mapErr, listErr)
 		})
 		return mux
@@ -119,27 +119,27 @@ func TestOlderTypeKeepsFieldsOfNewerType(t *testing.T) {
 }
 
 // addPayment adds a workflow that gets a receipt from the given source, waits, and returns the receipt.
-func addPayment[Receipt any](mux *server.Mux, source string, paid Receipt, done func(Receipt, error)) {
+func addPayment[Receipt any](mux *handlers.Mux, source string, paid Receipt, done func(Receipt, error)) {
 	charge := baton.Method[struct{}, Receipt]("charge")
-	server.HandleInternal(mux, charge, func(*server.Tx, struct{}) (Receipt, error) { return paid, nil })
-	task := server.Task(mux, "pay", func(t *server.TaskCtx, _ int) (r Receipt, err error) {
+	handlers.HandleInternal(mux, charge, func(*handlers.Tx, struct{}) (Receipt, error) { return paid, nil })
+	task := handlers.Task(mux, "pay", func(t *handlers.TaskCtx, _ int) (r Receipt, err error) {
 		switch source {
 		case "step":
-			r, err = server.Step(t, "charge", func(context.Context, string) (Receipt, error) { return paid, nil })
+			r, err = handlers.Step(t, "charge", func(context.Context, string) (Receipt, error) { return paid, nil })
 		case "commit":
-			r, err = server.Commit(t, "charge", charge, struct{}{})
+			r, err = handlers.Commit(t, "charge", charge, struct{}{})
 		case "wait":
-			r, _, err = server.WaitFor[Receipt](t, "charge", time.Hour)
+			r, _, err = handlers.WaitFor[Receipt](t, "charge", time.Hour)
 		}
 		if err != nil {
 			return r, err
 		}
-		return r, server.Sleep(t, "pause", time.Hour)
-	}, func(_ *server.Tx, r Receipt, err error) error {
+		return r, handlers.Sleep(t, "pause", time.Hour)
+	}, func(_ *handlers.Tx, r Receipt, err error) error {
 		done(r, err)
 		return nil
 	})
-	mux.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	mux.Handle("start", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		return nil, errors.Join(task.Start(tx, 0), task.Resolve(tx, "charge", paid))
 	})
 }
@@ -150,8 +150,8 @@ func TestRenamedFieldHoldsWorkflow(t *testing.T) {
 	for _, source := range []string{"step", "commit", "wait"} {
 		t.Run(source, func(t *testing.T) {
 			var isRenamed, hasEnded atomic.Bool
-			newMux := func() *server.Mux {
-				mux := server.NewMux()
+			newMux := func() *handlers.Mux {
+				mux := handlers.NewMux()
 				if isRenamed.Load() {
 					addPayment(mux, source, newer{"r"}, func(r newer, err error) { t.Errorf("the task has ended with %v, %v", r, err) })
 				} else {
@@ -195,17 +195,17 @@ func (c failingCodec) Unmarshal(data []byte, v any) error {
 func TestResultThatDoesNotDecodeIsKept(t *testing.T) {
 	var isBroken, hasEnded atomic.Bool
 	isBroken.Store(true)
-	newMux := func() *server.Mux {
-		mux := server.NewMux()
-		run := func(*server.TaskCtx, int) (string, error) { return "r", nil }
-		task := server.Task(mux, "pay", run, func(_ *server.Tx, out string, err error) error {
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		run := func(*handlers.TaskCtx, int) (string, error) { return "r", nil }
+		task := handlers.Task(mux, "pay", run, func(_ *handlers.Tx, out string, err error) error {
 			if out != "r" || err != nil {
 				t.Errorf("the result is %q, %v", out, err)
 			}
 			hasEnded.Store(true)
 			return nil
-		}, server.TaskCodec(failingCodec{baton.JSON, &isBroken}))
-		mux.Handle("start", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, 0) })
+		}, handlers.TaskCodec(failingCodec{baton.JSON, &isBroken}))
+		mux.Handle("start", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, task.Start(tx, 0) })
 		return mux
 	}
 	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/cli"
 	"github.com/baton-cluster/baton/cli/extras"
 	"github.com/baton-cluster/baton/cmd/node/chat"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -20,8 +21,8 @@ var version string
 
 func main() {
 	// The commands bench and drill call the key-value methods, which let each client write the keys of its session. If
-	// your handlers keep their state in keys, begin with server.NewMux instead.
-	mux := server.KV()
+	// your handlers keep their state in keys, begin with handlers.NewMux instead.
+	mux := handlers.KV()
 	addHandlers := func(config *server.Config) error {
 		chat.Handle(mux, config.Name)
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/sashabaranov/go-openai"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 type (
@@ -51,16 +51,16 @@ type Snapshot struct {
 
 // The state of a session. A turn appends to the list, so its cost does not depend on the length of the chat.
 var (
-	messages = server.List[message]("messages")
-	status   = server.Key[Status]("status")
+	messages = handlers.List[message]("messages")
+	status   = handlers.Key[Status]("status")
 )
 
 // recentMax bounds the messages that the model gets, and that a page gets at once.
 const recentMax = 20
 
 // recent returns the last messages before a number, the oldest first. 0 stands for the end of the chat.
-func recent(from server.Source, before int64) ([]message, error) {
-	page, err := messages.Read(from, server.Span{Before: before, Limit: recentMax, Reverse: true})
+func recent(from handlers.Source, before int64) ([]message, error) {
+	page, err := messages.Read(from, handlers.Span{Before: before, Limit: recentMax, Reverse: true})
 	slices.Reverse(page.Items)
 	return page.Values(), err
 }
@@ -73,25 +73,25 @@ type model func(ctx context.Context, messages []message, draft string, emit func
 type mailer func(ctx context.Context, idempotencyKey, email string) error
 
 type agent struct {
-	answer server.TypedTask[none]
-	send   server.TypedTask[string]
+	answer handlers.TypedTask[none]
+	send   handlers.TypedTask[string]
 }
 
-func newMux(m model, mail mailer) *server.Mux {
-	mux, a := server.NewMux(), &agent{}
-	a.answer = server.Task(mux, "answer", m.writeAnswer, a.answered)
-	a.send = server.Task(mux, "send", func(t *server.TaskCtx, email string) (none, error) {
+func newMux(m model, mail mailer) *handlers.Mux {
+	mux, a := handlers.NewMux(), &agent{}
+	a.answer = handlers.Task(mux, "answer", m.writeAnswer, a.answered)
+	a.send = handlers.Task(mux, "send", func(t *handlers.TaskCtx, email string) (none, error) {
 		return none{}, mail(t, t.IdempotencyKey(), email)
 	}, a.sent)
-	server.Handle(mux, Ask, a.ask)
-	server.Handle(mux, Decide, a.decide)
-	server.Handle(mux, Stop, a.stop)
-	server.HandleRead(mux, Look, a.look)
-	server.HandleRead(mux, Earlier, func(v *server.View, before int64) ([]message, error) { return recent(v, before) })
+	handlers.Handle(mux, Ask, a.ask)
+	handlers.Handle(mux, Decide, a.decide)
+	handlers.Handle(mux, Stop, a.stop)
+	handlers.HandleRead(mux, Look, a.look)
+	handlers.HandleRead(mux, Earlier, func(v *handlers.View, before int64) ([]message, error) { return recent(v, before) })
 	return mux
 }
 
-func (a *agent) ask(tx *server.Tx, question string) (none, error) {
+func (a *agent) ask(tx *handlers.Tx, question string) (none, error) {
 	return none{}, a.step(tx, Idle, Answering, message{Role: "user", Content: question})
 }
 
@@ -99,7 +99,7 @@ func (a *agent) ask(tx *server.Tx, question string) (none, error) {
 const checkpointEvery = 20
 
 // writeAnswer is the task that calls the model. It runs beside the session.
-func (m model) writeAnswer(t *server.TaskCtx, _ none) (answer message, err error) {
+func (m model) writeAnswer(t *handlers.TaskCtx, _ none) (answer message, err error) {
 	history, err := recent(t, 0)
 	if err != nil {
 		return answer, err
@@ -125,7 +125,7 @@ func (m model) writeAnswer(t *server.TaskCtx, _ none) (answer message, err error
 	return answer, err
 }
 
-func (a *agent) answered(tx *server.Tx, answer message, err error) error {
+func (a *agent) answered(tx *handlers.Tx, answer message, err error) error {
 	switch {
 	case err != nil:
 		return a.step(tx, Answering, Idle, message{Role: "assistant", Content: fmt.Sprintf("(The model failed: %v)", err)})
@@ -135,14 +135,14 @@ func (a *agent) answered(tx *server.Tx, answer message, err error) error {
 	return a.step(tx, Answering, Idle, answer)
 }
 
-func (a *agent) decide(tx *server.Tx, approved bool) (none, error) {
+func (a *agent) decide(tx *handlers.Tx, approved bool) (none, error) {
 	if approved {
 		return none{}, a.step(tx, Approval, Sending)
 	}
 	return none{}, a.step(tx, Approval, Answering, message{Role: "tool", Content: "The user declined."})
 }
 
-func (a *agent) sent(tx *server.Tx, _ none, err error) error {
+func (a *agent) sent(tx *handlers.Tx, _ none, err error) error {
 	result := "The email was sent."
 	if err != nil {
 		result = fmt.Sprintf("Sending failed: %v", err)
@@ -150,7 +150,7 @@ func (a *agent) sent(tx *server.Tx, _ none, err error) error {
 	return a.step(tx, Sending, Answering, message{Role: "tool", Content: result})
 }
 
-func (a *agent) stop(tx *server.Tx, _ none) (none, error) {
+func (a *agent) stop(tx *handlers.Tx, _ none) (none, error) {
 	last, err := messages.Last(tx)
 	if err != nil || !a.answerAfter(last).Cancel(tx) {
 		return none{}, err
@@ -158,7 +158,7 @@ func (a *agent) stop(tx *server.Tx, _ none) (none, error) {
 	return none{}, a.step(tx, Answering, Idle, message{Role: "assistant", Content: "(Stopped.)"})
 }
 
-func (a *agent) look(v *server.View, _ none) (s Snapshot, err error) {
+func (a *agent) look(v *handlers.View, _ none) (s Snapshot, err error) {
 	if s.Messages, err = recent(v, 0); err != nil {
 		return s, err
 	}
@@ -174,13 +174,13 @@ func (a *agent) look(v *server.View, _ none) (s Snapshot, err error) {
 }
 
 // answerAfter returns the task that writes the message after the one with the given number.
-func (a *agent) answerAfter(last int64) server.TypedTask[none] {
+func (a *agent) answerAfter(last int64) handlers.TypedTask[none] {
 	return a.answer.WithKey(strconv.FormatInt(last, 10))
 }
 
 // step changes the chat's status, adds messages, and starts the task of the new status. All of that
 // commits together, or not at all.
-func (a *agent) step(tx *server.Tx, from, to Status, added ...message) error {
+func (a *agent) step(tx *handlers.Tx, from, to Status, added ...message) error {
 	switch now, err := status.Get(tx); {
 	case err != nil:
 		return err

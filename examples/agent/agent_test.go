@@ -13,14 +13,14 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // runAgent runs a test with one open chat, whose model is service.
 func runAgent(t *testing.T, service *standIn, mail mailer, test func(*testing.T, *batontest.Cluster, *batontest.Session)) {
 	config := openai.DefaultConfig("key")
 	config.HTTPClient = batontest.HTTPClient(service)
-	app := func() *server.Mux { return newMux(openAIModel(config, "model"), mail) }
+	app := func() *handlers.Mux { return newMux(openAIModel(config, "model"), mail) }
 	batontest.Run(t, app, func(t *testing.T, c *batontest.Cluster) { test(t, c, c.Open("ada", baton.OpenOptions{})) })
 }
 
@@ -124,7 +124,7 @@ func TestModelFailures(t *testing.T) {
 }
 
 func TestScriptedModel(t *testing.T) {
-	batontest.Run(t, func() *server.Mux { return newMux(scriptedModel, nil) }, func(t *testing.T, c *batontest.Cluster) {
+	batontest.Run(t, func() *handlers.Mux { return newMux(scriptedModel, nil) }, func(t *testing.T, c *batontest.Cluster) {
 		s := c.Open("", baton.OpenOptions{})
 		for range 2 {
 			batontest.Call(s, Ask, "why?")

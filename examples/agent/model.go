@@ -11,7 +11,7 @@ import (
 	"github.com/sashabaranov/go-openai"
 	"github.com/sashabaranov/go-openai/jsonschema"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 var sendEmail = openai.Tool{Type: openai.ToolTypeFunction, Function: &openai.FunctionDefinition{
@@ -38,7 +38,7 @@ func openAIModel(config openai.ClientConfig, name string) model {
 			Model: name, Messages: messages, Tools: []openai.Tool{sendEmail}, ParallelToolCalls: false,
 		})
 		if e, ok := errors.AsType[*openai.APIError](err); ok && e.HTTPStatusCode < 500 && e.HTTPStatusCode != http.StatusTooManyRequests {
-			return nil, server.Permanent(err)
+			return nil, handlers.Permanent(err)
 		} else if err != nil {
 			return nil, err
 		}

@@ -8,7 +8,7 @@ package main
 import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cli"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 var (
@@ -17,9 +17,9 @@ var (
 )
 
 func main() {
-	mux := server.NewMux()
-	server.Handle(mux, Vote, func(tx *server.Tx, name string) (int, error) {
-		votes, err := server.Key[int]("votes/"+name).Update(tx, func(n int) int { return n + 1 })
+	mux := handlers.NewMux()
+	handlers.Handle(mux, Vote, func(tx *handlers.Tx, name string) (int, error) {
+		votes, err := handlers.Key[int]("votes/"+name).Update(tx, func(n int) int { return n + 1 })
 		if err != nil {
 			return 0, err
 		}

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -98,7 +99,7 @@ func (c *Copy) Start(ctx context.Context) error {
 				TuneGC:       true,
 				Join:         c.addrs(),
 				TargetVoters: 1,
-				Mux:          server.NewMux(),
+				Mux:          handlers.NewMux(),
 				Authorize:    refuseClient,
 				Network:      closedNetwork{allowed: c.addrs()},
 			})
@@ -127,8 +128,8 @@ func (c *Copy) Close() error {
 
 var errIsolated = errors.New("this is a rehearsal's copy of a cluster")
 
-func refuseClient(context.Context, server.AuthRequest) (server.Identity, error) {
-	return server.Identity{}, errIsolated
+func refuseClient(context.Context, server.AuthRequest) (handlers.Identity, error) {
+	return handlers.Identity{}, errIsolated
 }
 
 // closedNetwork connects only to the allowed addresses.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -60,7 +61,7 @@ var methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES
 // Authorize returns a server.Config.Authorize that checks tokens. A client's identity has the
 // name in UserClaim, the claim iat as IssuedAt, and all claims as Claims. It expires 30 seconds after the claim exp, which
 // allows for the skew of clocks; the client then needs a new token. The key set is kept up to date until ctx ends.
-func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
+func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRequest) (handlers.Identity, error), error) {
 	verify, err := j.openKeys(ctx)
 	if err != nil {
 		return nil, err
@@ -74,23 +75,23 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 	}
 	options = slices.Clip(options)
 	opens := &openRule{patterns: j.Sessions, log: j.Log}
-	return func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
+	return func(ctx context.Context, r server.AuthRequest) (handlers.Identity, error) {
 		if len(r.Credentials) == 0 {
-			return server.Identity{}, notAuthorised("log in first: a JSON Web Token is needed to open a session")
+			return handlers.Identity{}, notAuthorised("log in first: a JSON Web Token is needed to open a session")
 		}
 		var claims claims
 		err := verify(ctx, r, func(keys jwt.Keyfunc) error { return claims.parse(r, keys, options) })
 		if err != nil {
-			return server.Identity{}, refusalOf(err)
+			return handlers.Identity{}, refusalOf(err)
 		}
 		user, err := claims.user(cmp.Or(j.UserClaim, "sub"))
 		if err != nil {
-			return server.Identity{}, err
+			return handlers.Identity{}, err
 		}
 		if err := opens.check(r, user, claims.Sessions); err != nil {
-			return server.Identity{}, err
+			return handlers.Identity{}, err
 		}
-		id := server.Identity{Name: user, Claims: claims.text, Expires: claims.ExpiresAt.Add(clockSkew)}
+		id := handlers.Identity{Name: user, Claims: claims.text, Expires: claims.ExpiresAt.Add(clockSkew)}
 		if claims.IssuedAt != nil {
 			id.IssuedAt = claims.IssuedAt.Time
 		}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -131,7 +132,7 @@ func jwk(t *testing.T, id string, k *ecdsa.PrivateKey) string {
 }
 
 // withKeyFile returns j's check for tokens that are signed with key.
-func withKeyFile(t *testing.T, j JWT, key *ecdsa.PrivateKey) func(context.Context, server.AuthRequest) (server.Identity, error) {
+func withKeyFile(t *testing.T, j JWT, key *ecdsa.PrivateKey) func(context.Context, server.AuthRequest) (handlers.Identity, error) {
 	der, err := x509.MarshalPKIXPublicKey(key.Public())
 	rig.Must(t, err)
 	j.Keys = filepath.Join(t.TempDir(), "keys.pem")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -117,7 +118,7 @@ func TestNewKeyIsFound(t *testing.T) {
 func TestRenewedTokenWaitsForItsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := startIssuer(t, "", jwk(t, "old", newKey(t)))
-		previous := &server.Identity{IssuedAt: time.Now().Add(-time.Minute)}
+		previous := &handlers.Identity{IssuedAt: time.Now().Add(-time.Minute)}
 		for issued, want := range map[time.Time]wire.Code{previous.IssuedAt: wire.Code_NOT_AUTHORISED, time.Now(): wire.Code_UNAVAILABLE} {
 			text := token(t, newKey(t), jwt.SigningMethodES256, func(h map[string]any, m jwt.MapClaims) {
 				h["kid"] = "unknown"

@@ -8,39 +8,40 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/server"
 )
 
 // registerAlarms notes the alarms that handler accepts, and the failures.
-func registerAlarms(handler func(tx *server.Tx) error) func(*server.Mux) {
-	return func(mux *server.Mux) {
-		mux.OnAlarm(func(tx *server.Tx, name string, payload []byte) error {
+func registerAlarms(handler func(tx *handlers.Tx) error) func(*handlers.Mux) {
+	return func(mux *handlers.Mux) {
+		mux.OnAlarm(func(tx *handlers.Tx, name string, payload []byte) error {
 			return errors.Join(note(tx, "%s%s at %s", name, payload, time.Now().UTC().Format("04:05")), handler(tx))
 		})
-		mux.OnAlarmFailure(func(tx *server.Tx, name string, payload []byte, err error) error {
+		mux.OnAlarmFailure(func(tx *handlers.Tx, name string, payload []byte, err error) error {
 			return note(tx, "%s%s: %v", name, payload, baton.CodeOf(err))
 		})
 	}
 }
 
-func setAlarm(after time.Duration) func(*server.Tx) error {
-	return func(tx *server.Tx) error { return tx.SetAlarm("a", time.Now().Add(after), []byte("!")) }
+func setAlarm(after time.Duration) func(*handlers.Tx) error {
+	return func(tx *handlers.Tx) error { return tx.SetAlarm("a", time.Now().Add(after), []byte("!")) }
 }
 
 func TestAlarmIsRetriedAndThenReported(t *testing.T) {
 	for name, c := range map[string]struct {
-		fail    func(*server.Tx) error
+		fail    func(*handlers.Tx) error
 		runs    int64
 		journal string
 	}{
-		"error":     {func(*server.Tx) error { return errors.New("no") }, worker.AlarmAttempts, "a!: handler_error"},
-		"hangs":     {func(tx *server.Tx) error { <-tx.Context().Done(); return nil }, worker.AlarmAttempts, "a!: handler_timeout"},
-		"permanent": {func(*server.Tx) error { return server.Permanent(errors.New("no")) }, 1, "a!: handler_error"},
+		"error":     {func(*handlers.Tx) error { return errors.New("no") }, worker.AlarmAttempts, "a!: handler_error"},
+		"hangs":     {func(tx *handlers.Tx) error { <-tx.Context().Done(); return nil }, worker.AlarmAttempts, "a!: handler_timeout"},
+		"permanent": {func(*handlers.Tx) error { return handlers.Permanent(errors.New("no")) }, 1, "a!: handler_error"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var runs atomic.Int64
-			run(t, registerAlarms(func(tx *server.Tx) error { runs.Add(1); return c.fail(tx) }), func(t *testing.T, a *app) {
+			run(t, registerAlarms(func(tx *handlers.Tx) error { runs.Add(1); return c.fail(tx) }), func(t *testing.T, a *app) {
 				s := a.open("s")
 				a.do(s, setAlarm(time.Second))
 				s.Leave()
@@ -57,7 +58,7 @@ func TestAlarmIsRetriedAndThenReported(t *testing.T) {
 }
 
 func TestRecurringAlarmOutlivesFailures(t *testing.T) {
-	run(t, registerAlarms(func(tx *server.Tx) error {
+	run(t, registerAlarms(func(tx *handlers.Tx) error {
 		switch time.Now().UTC().Minute() {
 		case 2:
 			return errors.New("no")
@@ -67,7 +68,7 @@ func TestRecurringAlarmOutlivesFailures(t *testing.T) {
 		return nil
 	}), func(t *testing.T, a *app) {
 		s := a.open("s")
-		a.do(s, func(tx *server.Tx) error {
+		a.do(s, func(tx *handlers.Tx) error {
 			return tx.SetRecurringAlarm(
 				"tick",
 				time.Now().Truncate(time.Hour).Add(time.Minute+100*time.Millisecond),
@@ -84,10 +85,10 @@ func TestRecurringAlarmOutlivesFailures(t *testing.T) {
 }
 
 func TestInvalidAlarms(t *testing.T) {
-	run(t, registerAlarms(func(*server.Tx) error { return nil }), func(t *testing.T, a *app) {
+	run(t, registerAlarms(func(*handlers.Tx) error { return nil }), func(t *testing.T, a *app) {
 		s := a.open("s")
-		wantCode(t, a.try(s, func(tx *server.Tx) error { return tx.SetAlarm("baton.close", time.Now(), nil) }), baton.CodeBadKey)
-		wantCode(t, a.try(s, func(tx *server.Tx) error { return tx.SetRecurringAlarm("a", time.Now(), 0, nil) }), baton.CodeBadRequest)
+		wantCode(t, a.try(s, func(tx *handlers.Tx) error { return tx.SetAlarm("baton.close", time.Now(), nil) }), baton.CodeBadKey)
+		wantCode(t, a.try(s, func(tx *handlers.Tx) error { return tx.SetRecurringAlarm("a", time.Now(), 0, nil) }), baton.CodeBadRequest)
 		wantCode(t, a.try(s, setAlarm(11*365*24*time.Hour)), baton.CodeBadRequest)
 		a.do(s, setAlarm(365*24*time.Hour))
 	})
@@ -98,7 +99,7 @@ func TestStuckAlarmsDelayNoOthers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("opens 15,000 sessions")
 	}
-	run(t, registerAlarms(func(tx *server.Tx) error {
+	run(t, registerAlarms(func(tx *handlers.Tx) error {
 		if tx.Session() != "other" {
 			<-tx.Context().Done()
 		}

@@ -7,19 +7,19 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 type none = struct{}
 
 // Each session keeps a journal of its committed events.
 var (
-	journal     = server.Key[[]string]("journal")
+	journal     = handlers.Key[[]string]("journal")
 	readJournal = baton.Method[none, []string]("journal")
 	runAction   = baton.Method[int, none]("run")
 )
 
-func note(tx *server.Tx, format string, args ...any) error {
+func note(tx *handlers.Tx, format string, args ...any) error {
 	_, err := journal.Update(tx, func(lines []string) []string { return append(lines, fmt.Sprintf(format, args...)) })
 	return err
 }
@@ -28,16 +28,16 @@ func note(tx *server.Tx, format string, args ...any) error {
 type app struct {
 	*batontest.Cluster
 	t       *testing.T
-	actions []func(*server.Tx) error
+	actions []func(*handlers.Tx) error
 }
 
 // run runs a test with the handlers that register adds.
-func run(t *testing.T, register func(*server.Mux), test func(t *testing.T, a *app)) {
+func run(t *testing.T, register func(*handlers.Mux), test func(t *testing.T, a *app)) {
 	a := &app{}
-	batontest.Run(t, func() *server.Mux {
-		mux := server.NewMux()
-		server.HandleRead(mux, readJournal, func(v *server.View, _ none) ([]string, error) { return journal.Get(v) })
-		server.Handle(mux, runAction, func(tx *server.Tx, i int) (none, error) { return none{}, a.actions[i](tx) })
+	batontest.Run(t, func() *handlers.Mux {
+		mux := handlers.NewMux()
+		handlers.HandleRead(mux, readJournal, func(v *handlers.View, _ none) ([]string, error) { return journal.Get(v) })
+		handlers.Handle(mux, runAction, func(tx *handlers.Tx, i int) (none, error) { return none{}, a.actions[i](tx) })
 		register(mux)
 		return mux
 	}, func(t *testing.T, c *batontest.Cluster) {
@@ -51,19 +51,19 @@ func (a *app) open(id string) *batontest.Session {
 }
 
 // action registers a handler, and returns the argument with which runAction runs it.
-func (a *app) action(handler func(*server.Tx) error) int {
+func (a *app) action(handler func(*handlers.Tx) error) int {
 	a.actions = append(a.actions, handler)
 	return len(a.actions) - 1
 }
 
 // try runs a handler on a session, and settles.
-func (a *app) try(s baton.Caller, handler func(*server.Tx) error) error {
+func (a *app) try(s baton.Caller, handler func(*handlers.Tx) error) error {
 	_, err := runAction.Call(a.t.Context(), s, a.action(handler))
 	a.Settle()
 	return err
 }
 
-func (a *app) do(s baton.Caller, handler func(*server.Tx) error) {
+func (a *app) do(s baton.Caller, handler func(*handlers.Tx) error) {
 	a.t.Helper()
 	if err := a.try(s, handler); err != nil {
 		a.t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -20,9 +21,9 @@ func (bytesCodec) Unmarshal(data []byte, v any) error {
 // BenchmarkTypedQuery compares typed and raw queries of an embedded node. Queries are the cheapest
 // requests, so they show the cost of types best.
 func BenchmarkTypedQuery(b *testing.B) {
-	echo := func(_ *server.View, payload []byte) ([]byte, error) { return payload, nil }
-	typed, mux := baton.Method[[]byte, []byte]("typed").WithCodec(bytesCodec{}), server.NewMux()
-	server.HandleRead(mux, typed, echo)
+	echo := func(_ *handlers.View, payload []byte) ([]byte, error) { return payload, nil }
+	typed, mux := baton.Method[[]byte, []byte]("typed").WithCodec(bytesCodec{}), handlers.NewMux()
+	handlers.HandleRead(mux, typed, echo)
 	mux.HandleRead("raw", echo)
 	node, err := server.Open(b.Context(), server.Config{Mux: mux})
 	if err != nil {

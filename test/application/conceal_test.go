@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 func TestUsersGetOnlyTheTextOfAnAppError(t *testing.T) {
@@ -16,10 +16,10 @@ func TestUsersGetOnlyTheTextOfAnAppError(t *testing.T) {
 		baton.CodeHandlerError:     func() error { return errors.New(text) },
 		baton.CodeHandlerPanic:     func() error { panic(text) },
 	} {
-		register := func(mux *server.Mux) {
-			mux.Handle("write", func(*server.Tx, []byte) ([]byte, error) { return nil, fail() })
-			mux.HandleRead("read", func(*server.View, []byte) ([]byte, error) { return nil, fail() })
-			serveTalk(talkHooks{Message: func(*server.Tx, *talkServer, string) error { return fail() }})(mux)
+		register := func(mux *handlers.Mux) {
+			mux.Handle("write", func(*handlers.Tx, []byte) ([]byte, error) { return nil, fail() })
+			mux.HandleRead("read", func(*handlers.View, []byte) ([]byte, error) { return nil, fail() })
+			serveTalk(talkHooks{Message: func(*handlers.Tx, *talkServer, string) error { return fail() }})(mux)
 		}
 		run(t, register, func(t *testing.T, a *app) {
 			check := func(path string, err error, wantsText bool) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -45,9 +46,9 @@ func TestRequestsEndWithTheirContext(t *testing.T) {
 			return err
 		}
 	}
-	register := func(mux *server.Mux) {
-		server.HandleRead(mux, hang, func(*server.View, none) (none, error) { return <-release, nil })
-		c.register(func(task *server.TaskCtx, _ int) (string, error) {
+	register := func(mux *handlers.Mux) {
+		handlers.HandleRead(mux, hang, func(*handlers.View, none) (none, error) { return <-release, nil })
+		c.register(func(task *handlers.TaskCtx, _ int) (string, error) {
 			wantContextErrors(t, "a task's call", callHang(task))
 			return "done", nil
 		})(mux)
@@ -68,9 +69,9 @@ func TestRequestsEndWithTheirContext(t *testing.T) {
 
 func TestRequestsOfAStreamEndWithTheirContext(t *testing.T) {
 	var isHeld atomic.Bool
-	hold := func(tx *server.Tx, s *talkServer, m string) error {
+	hold := func(tx *handlers.Tx, s *talkServer, m string) error {
 		if isHeld.Load() {
-			return server.ErrLater
+			return handlers.ErrLater
 		}
 		return countAndEcho(tx, s, m)
 	}
@@ -100,7 +101,7 @@ func TestRequestsOfAStreamEndWithTheirContext(t *testing.T) {
 }
 
 func TestCancelledContextOpensNoSession(t *testing.T) {
-	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+	run(t, func(*handlers.Mux) {}, func(t *testing.T, a *app) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		_, byClient := a.Client("ada").Open(ctx, baton.OpenOptions{ID: "s"})
@@ -113,14 +114,14 @@ func TestCancelledContextOpensNoSession(t *testing.T) {
 
 func TestErrorsOfATaskMatchItsContext(t *testing.T) {
 	var c counter
-	work := func(task *server.TaskCtx, _ int) (string, error) {
+	work := func(task *handlers.TaskCtx, _ int) (string, error) {
 		<-task.Done()
 		if err := task.Emit(1); !errors.Is(err, task.Err()) {
 			t.Errorf("%v does not match %v", err, task.Err())
 		}
 		return "", nil
 	}
-	run(t, c.register(work, server.TaskTimeout(time.Minute)), func(t *testing.T, a *app) {
+	run(t, c.register(work, handlers.TaskTimeout(time.Minute)), func(t *testing.T, a *app) {
 		s := a.open("s")
 		a.do(s, c.start(0))
 		a.Advance(90 * time.Second)
@@ -131,7 +132,7 @@ func TestErrorsOfATaskMatchItsContext(t *testing.T) {
 
 func TestContextThatDerivesFromATaskTimesOutWithIt(t *testing.T) {
 	var c counter
-	work := func(task *server.TaskCtx, _ int) (string, error) {
+	work := func(task *handlers.TaskCtx, _ int) (string, error) {
 		ctx, cancel := context.WithTimeout(task, time.Hour)
 		defer cancel()
 		<-ctx.Done()
@@ -140,7 +141,7 @@ func TestContextThatDerivesFromATaskTimesOutWithIt(t *testing.T) {
 		}
 		return "", nil
 	}
-	run(t, c.register(work, server.TaskAttempts(1)), func(t *testing.T, a *app) {
+	run(t, c.register(work, handlers.TaskAttempts(1)), func(t *testing.T, a *app) {
 		a.do(a.open("s"), c.start(0))
 		a.AwaitTasks("s")
 	})

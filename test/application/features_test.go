@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 const featuresPage = "../../docs/reference/handlers.md"
@@ -17,21 +17,21 @@ const featuresPage = "../../docs/reference/handlers.md"
 type feature struct{ what, golang, typescript, python string }
 
 var features = []feature{
-	{"handle a call", "Mux.Handle server.Handle", "calls", "@call"},
+	{"handle a call", "Mux.Handle handlers.Handle", "calls", "@call"},
 	{
 		"handle a call that only back ends and sessions may make",
-		"Mux.HandleInternal server.HandleInternal",
+		"Mux.HandleInternal handlers.HandleInternal",
 		"call.internal",
 		"call.internal",
 	},
-	{"handle a query", "Mux.HandleRead server.HandleRead", "queries", "@query"},
+	{"handle a query", "Mux.HandleRead handlers.HandleRead", "queries", "@query"},
 	{
 		"read and change the state",
-		"Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet server.Key",
+		"Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet handlers.Key",
 		"state tx.state",
 		"SessionType.state tx.state",
 	},
-	{"keep [lists and maps](../guides/collections.md)", "server.List server.Map", "collections", "baton.List baton.Map"},
+	{"keep [lists and maps](../guides/collections.md)", "handlers.List handlers.Map", "collections", "baton.List baton.Map"},
 	{"know the session and the user", "Tx.Session Tx.Identity", "tx.session tx.identity", "tx.session tx.identity"},
 	{"give other systems a key or a fencing token", "Tx.Fence", "tx.fence", "tx.fence"},
 	{"notice a cancellation, and continue a [trace](../guides/tracing.md)", "Tx.Context", "tx.signal tx.traceparent", "tx.traceparent"},
@@ -66,7 +66,7 @@ var features = []feature{
 	{"repeat an alarm", "Tx.SetRecurringAlarm", "setAlarm.everyMs", "set_alarm.every"},
 	{
 		"run slow work as a task",
-		"server.Task Tx.TaskKey",
+		"handlers.Task Tx.TaskKey",
 		"tasks tx.startTask tx.cancelTask tx.task",
 		"@task @done tx.start_task tx.cancel_task tx.task",
 	},
@@ -80,13 +80,13 @@ var features = []feature{
 	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call", "t.call"},
 	{
 		"run the steps of a [workflow](../guides/workflows.md)",
-		"server.Step server.All server.Commit",
+		"handlers.Step handlers.All handlers.Commit",
 		"task.step task.all task.commit",
 		"t.step t.all t.commit",
 	},
 	{
 		"let a workflow wait, and end its wait",
-		"server.WaitFor server.Sleep TypedTask.Resolve",
+		"handlers.WaitFor handlers.Sleep TypedTask.Resolve",
 		"task.waitFor task.sleep tx.resolve",
 		"t.wait_for t.sleep tx.resolve",
 	},
@@ -94,7 +94,7 @@ var features = []feature{
 	{"read the outcomes of a workflow's steps", "TypedTask.Steps", "tx.steps", "tx.steps"},
 	{
 		"handle streams",
-		"server.HandleStream server.FindStream server.OpenStreams server.TaskStream",
+		"handlers.HandleStream handlers.FindStream handlers.OpenStreams handlers.TaskStream",
 		"streams tx.stream tx.streams task.stream",
 		"@stream tx.stream tx.streams t.stream",
 	},
@@ -104,7 +104,7 @@ var features = []feature{
 	{"handle signals", "Mux.HandleSignal", "onSignal", ""},
 	{"send signals", "Tx.SendSignal Tx.SendSignalTo Room.SendSignal Room.SendSignalTo", "tx.sendSignal live.sendSignal live.to", ""},
 	{"give [presence](../guides/signals.md#presence) a type; it works without one", "", "presence", ""},
-	{"keep memory beside the state", "server.HandleLiveState Mux.OnEnd", "memory saveMemory tx.memory tx.peekMemory", ""},
+	{"keep memory beside the state", "handlers.HandleLiveState Mux.OnEnd", "memory saveMemory tx.memory tx.peekMemory", ""},
 	{"run a [tick](../guides/ticks.md) that writes no log", "", "tick live.call", ""},
 	{"wrap all handlers in middleware", "Mux.Use", "", ""},
 	{"upgrade the state by versions", "Mux.SetStateVersion", "stateVersion migrate", "SessionType.state_version @migrate"},
@@ -114,17 +114,17 @@ var features = []feature{
 func goAPI() map[string]bool {
 	api := map[string]bool{}
 	for name := range map[string]any{
-		"Handle": server.Handle[int, int], "HandleInternal": server.HandleInternal[int, int], "HandleRead": server.HandleRead[int, int],
-		"Key": server.Key[int], "List": server.List[int], "Map": server.Map[int], "Task": server.Task[int, int],
-		"HandleLiveState": server.HandleLiveState[int],
-		"HandleStream":    server.HandleStream[int, int, int], "FindStream": server.FindStream[int, int, int],
-		"OpenStreams": server.OpenStreams[int, int, int], "TaskStream": server.TaskStream[int, int, int],
-		"Step": server.Step[int], "All": server.All, "Commit": server.Commit[int, int],
-		"WaitFor": server.WaitFor[int], "Sleep": server.Sleep,
+		"Handle": handlers.Handle[int, int], "HandleInternal": handlers.HandleInternal[int, int], "HandleRead": handlers.HandleRead[int, int],
+		"Key": handlers.Key[int], "List": handlers.List[int], "Map": handlers.Map[int], "Task": handlers.Task[int, int],
+		"HandleLiveState": handlers.HandleLiveState[int],
+		"HandleStream":    handlers.HandleStream[int, int, int], "FindStream": handlers.FindStream[int, int, int],
+		"OpenStreams": handlers.OpenStreams[int, int, int], "TaskStream": handlers.TaskStream[int, int, int],
+		"Step": handlers.Step[int], "All": handlers.All, "Commit": handlers.Commit[int, int],
+		"WaitFor": handlers.WaitFor[int], "Sleep": handlers.Sleep,
 	} {
-		api["server."+name] = true
+		api["handlers."+name] = true
 	}
-	for receiver, required := range map[any]bool{new(server.Mux): true, new(server.Tx): true, new(server.TaskCtx): false, new(server.Room): false, new(server.TypedTask[int]): false} {
+	for receiver, required := range map[any]bool{new(handlers.Mux): true, new(handlers.Tx): true, new(handlers.TaskCtx): false, new(handlers.Room): false, new(handlers.TypedTask[int]): false} {
 		typ := reflect.TypeOf(receiver)
 		for i := range typ.NumMethod() {
 			api[strings.TrimSuffix(typ.Elem().Name(), "[int]")+"."+typ.Method(i).Name] = required

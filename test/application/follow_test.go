@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -21,24 +22,24 @@ var (
 )
 
 // registerTable declares the type "table:". Each user's hand is the key with the user's name. The query stare never returns.
-func registerTable(mux *server.Mux) {
-	mux.HandleType("table:", server.SessionType{
+func registerTable(mux *handlers.Mux) {
+	mux.HandleType("table:", handlers.SessionType{
 		TTL: time.Hour,
-		Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+		Authorize: func(v *handlers.View, l handlers.Login) (baton.Permission, error) {
 			if hand, _ := v.Get(l.User); string(hand) == "banned" {
 				return 0, nil
 			}
 			return baton.PermitCall, nil
 		},
 	})
-	server.HandleRead(mux, lookAtHand, func(v *server.View, _ none) (string, error) {
+	handlers.HandleRead(mux, lookAtHand, func(v *handlers.View, _ none) (string, error) {
 		hand, _ := v.Get(v.Identity().Name)
 		if string(hand) == "joker" {
 			return "", baton.AppError("joker", "")
 		}
 		return string(hand), nil
 	})
-	server.HandleRead(mux, stare, func(v *server.View, _ none) (none, error) {
+	handlers.HandleRead(mux, stare, func(v *handlers.View, _ none) (none, error) {
 		<-v.Context().Done()
 		return none{}, nil
 	})
@@ -47,7 +48,7 @@ func registerTable(mux *server.Mux) {
 
 func (a *app) deal(table baton.Caller, user, hand string) {
 	a.t.Helper()
-	a.do(table, func(tx *server.Tx) error { return tx.Put(user, []byte(hand)) })
+	a.do(table, func(tx *handlers.Tx) error { return tx.Put(user, []byte(hand)) })
 }
 
 // onlooker records the elements of a loop over Follow, and its end.
@@ -134,7 +135,7 @@ func TestExpulsionEndsFollowedQueries(t *testing.T) {
 		if waited := time.Since(before); waited >= server.HandlerTimeoutDefault/2 {
 			t.Errorf("the move has waited for the held query for %v of virtual time", waited)
 		}
-		a.do(table, func(tx *server.Tx) error { return errors.Join(tx.Put("bob", []byte("banned")), tx.Expel("bob")) })
+		a.do(table, func(tx *handlers.Tx) error { return errors.Join(tx.Put("bob", []byte("banned")), tx.Expel("bob")) })
 		look.want(baton.CodePermissionDenied, "end")
 		held.want(baton.CodePermissionDenied, "end")
 	})
@@ -176,7 +177,7 @@ func TestThousandCallsBesideFortyUnchangedQueriesAndABusyStream(t *testing.T) {
 			onlookers = append(onlookers, a.follow(table, "look"))
 		}
 		stream := openTalk(t, table, 0)
-		change := a.action(func(tx *server.Tx) error {
+		change := a.action(func(tx *handlers.Tx) error {
 			_, err := tx.Incr("calls", 1)
 			return err
 		})

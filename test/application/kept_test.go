@@ -10,20 +10,20 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/server"
 )
 
 // deploy fails the handlers of some kinds of request, as a build with a bug does.
 type deploy struct{ broken atomic.Value }
 
-func (d *deploy) breakKinds(kinds ...server.RequestKind) { d.broken.Store(kinds) }
+func (d *deploy) breakKinds(kinds ...handlers.RequestKind) { d.broken.Store(kinds) }
 
-func (d *deploy) middleware(next server.Invoker) server.Invoker {
-	return func(r server.Request) ([]byte, error) {
+func (d *deploy) middleware(next handlers.Invoker) handlers.Invoker {
+	return func(r handlers.Request) ([]byte, error) {
 		reply, err := next(r)
-		kinds, _ := d.broken.Load().([]server.RequestKind)
+		kinds, _ := d.broken.Load().([]handlers.RequestKind)
 		for _, kind := range kinds {
 			if r.Kind == kind {
 				return nil, errors.New(strings.Repeat("a bug ", 100))
@@ -47,29 +47,29 @@ func (a *app) retry(session string) {
 	}
 }
 
-func registerCharge(mux *server.Mux) server.TypedTask[int] {
-	return server.Task(mux, "charge", func(_ *server.TaskCtx, cents int) (string, error) { return fmt.Sprint("receipt ", cents), nil },
-		func(tx *server.Tx, receipt string, _ error) error { return note(tx, "%s", receipt) })
+func registerCharge(mux *handlers.Mux) handlers.TypedTask[int] {
+	return handlers.Task(mux, "charge", func(_ *handlers.TaskCtx, cents int) (string, error) { return fmt.Sprint("receipt ", cents), nil },
+		func(tx *handlers.Tx, receipt string, _ error) error { return note(tx, "%s", receipt) })
 }
 
 func TestBadDeployLosesNothing(t *testing.T) {
 	for _, hooks := range []bool{false, true} {
 		t.Run(fmt.Sprint("hooks ", hooks), func(t *testing.T) {
-			var charge server.TypedTask[int]
+			var charge handlers.TypedTask[int]
 			d, keys := &deploy{}, &keyLog{}
-			run(t, func(mux *server.Mux) {
+			run(t, func(mux *handlers.Mux) {
 				mux.Use(keys.middleware, d.middleware)
 				charge = registerCharge(mux)
-				mux.OnAlarm(func(tx *server.Tx, name string, payload []byte) error { return note(tx, "%s%s", name, payload) })
+				mux.OnAlarm(func(tx *handlers.Tx, name string, payload []byte) error { return note(tx, "%s%s", name, payload) })
 				if hooks {
-					mux.OnAlarmFailure(func(tx *server.Tx, _ string, _ []byte, _ error) error { return note(tx, "hook") })
+					mux.OnAlarmFailure(func(tx *handlers.Tx, _ string, _ []byte, _ error) error { return note(tx, "hook") })
 				}
 			}, func(t *testing.T, a *app) {
-				d.breakKinds(server.KindTaskResult, server.KindAlarm, server.KindAlarmFailure)
+				d.breakKinds(handlers.KindTaskResult, handlers.KindAlarm, handlers.KindAlarmFailure)
 				s := a.open("s")
-				a.do(s, func(tx *server.Tx) error { return errors.Join(charge.Start(tx, 9), setAlarm(time.Minute)(tx)) })
+				a.do(s, func(tx *handlers.Tx) error { return errors.Join(charge.Start(tx, 9), setAlarm(time.Minute)(tx)) })
 				a.Advance(10 * time.Minute)
-				wantCode(t, a.try(s, func(tx *server.Tx) error { return charge.Start(tx, 9) }), baton.CodeTaskRunning)
+				wantCode(t, a.try(s, func(tx *handlers.Tx) error { return charge.Start(tx, 9) }), baton.CodeTaskRunning)
 				s.Leave()
 				a.Move("s")
 				a.CrashOwner("s")
@@ -81,7 +81,7 @@ func TestBadDeployLosesNothing(t *testing.T) {
 				a.retry("s")
 				a.retry("s")
 				a.wantJournal("s", "receipt 9", "a!")
-				for _, kind := range []server.RequestKind{server.KindTaskResult, server.KindAlarm} {
+				for _, kind := range []handlers.RequestKind{handlers.KindTaskResult, handlers.KindAlarm} {
 					if got := keys.causes(kind); got != strings.Repeat("a", worker.AlarmAttempts+2) {
 						t.Errorf("the runs of kind %s have the keys %s", kind, got)
 					}
@@ -96,26 +96,26 @@ func TestBadDeployLosesNothing(t *testing.T) {
 }
 
 func TestFailureHookGetsTheResult(t *testing.T) {
-	var charge server.TypedTask[int]
+	var charge handlers.TypedTask[int]
 	d := &deploy{}
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		mux.Use(d.middleware)
 		charge = registerCharge(mux)
-		mux.OnAlarmFailure(func(tx *server.Tx, name string, input []byte, why error) error {
+		mux.OnAlarmFailure(func(tx *handlers.Tx, name string, input []byte, why error) error {
 			result, err := tx.TaskResult()
 			return note(tx, "%s %s %s %s %v %v", name, tx.TaskKey(), input, result, err, baton.CodeOf(why))
 		})
 	}, func(t *testing.T, a *app) {
 		s := a.open("s")
-		d.breakKinds(server.KindTaskResult)
-		a.do(s, func(tx *server.Tx) error { return charge.WithKey("k").Start(tx, 1) })
+		d.breakKinds(handlers.KindTaskResult)
+		a.do(s, func(tx *handlers.Tx) error { return charge.WithKey("k").Start(tx, 1) })
 		a.AwaitTasks("s")
 		a.wantKept("s", 0)
 
-		d.breakKinds(server.KindTaskResult, server.KindAlarmFailure)
-		a.do(s, func(tx *server.Tx) error { return charge.WithKey("k").Start(tx, 2) })
+		d.breakKinds(handlers.KindTaskResult, handlers.KindAlarmFailure)
+		a.do(s, func(tx *handlers.Tx) error { return charge.WithKey("k").Start(tx, 2) })
 		a.AwaitTasks("s")
-		d.breakKinds(server.KindTaskResult)
+		d.breakKinds(handlers.KindTaskResult)
 		a.retry("s")
 		a.wantJournal(
 			"s",
@@ -127,15 +127,15 @@ func TestFailureHookGetsTheResult(t *testing.T) {
 
 func TestRecurringAlarmKeepsItsFirstFailure(t *testing.T) {
 	d, keys := &deploy{}, &keyLog{}
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		mux.Use(keys.middleware, d.middleware)
-		mux.OnAlarm(func(tx *server.Tx, _ string, payload []byte) error {
+		mux.OnAlarm(func(tx *handlers.Tx, _ string, payload []byte) error {
 			return note(tx, "%s at %s", payload, time.Now().UTC().Format("15:04"))
 		})
 	}, func(t *testing.T, a *app) {
 		s := a.open("s")
-		d.breakKinds(server.KindAlarm)
-		a.do(s, func(tx *server.Tx) error {
+		d.breakKinds(handlers.KindAlarm)
+		a.do(s, func(tx *handlers.Tx) error {
 			return tx.SetRecurringAlarm("tick", time.Now().Add(time.Second), time.Hour, []byte("!"))
 		})
 		a.Advance(90 * time.Minute)
@@ -146,14 +146,14 @@ func TestRecurringAlarmKeepsItsFirstFailure(t *testing.T) {
 		a.Advance(time.Hour)
 		a.wantKept("s", 0)
 		a.wantJournal("s", "! at 02:00", "! at 02:30", "! at 03:00")
-		if keys.causes(server.KindAlarm) != "aaaaaabbbbbbcad" {
-			t.Errorf("the runs have the keys %s", keys.causes(server.KindAlarm))
+		if keys.causes(handlers.KindAlarm) != "aaaaaabbbbbbcad" {
+			t.Errorf("the runs have the keys %s", keys.causes(handlers.KindAlarm))
 		}
 
-		d.breakKinds(server.KindAlarm)
+		d.breakKinds(handlers.KindAlarm)
 		a.Advance(time.Hour)
 		a.wantKept("s", 1)
-		a.do(s, func(tx *server.Tx) error { tx.CancelAlarm("tick"); return nil })
+		a.do(s, func(tx *handlers.Tx) error { tx.CancelAlarm("tick"); return nil })
 		a.wantKept("s", 0)
 	})
 }
@@ -161,16 +161,16 @@ func TestRecurringAlarmKeepsItsFirstFailure(t *testing.T) {
 // The session has room for the result once, and then not for one more byte.
 func TestResultFitsInsteadOfItsCopy(t *testing.T) {
 	const size = 100_000
-	var answer server.TypedTask[none]
+	var answer handlers.TypedTask[none]
 	d := &deploy{}
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		mux.Use(d.middleware)
-		answer = server.Task(mux, "answer", func(*server.TaskCtx, none) (string, error) { return strings.Repeat("a", size), nil },
-			func(tx *server.Tx, text string, err error) error {
+		answer = handlers.Task(mux, "answer", func(*handlers.TaskCtx, none) (string, error) { return strings.Repeat("a", size), nil },
+			func(tx *handlers.Tx, text string, err error) error {
 				return errors.Join(err, tx.Put("answer", []byte(text[:size-1000])))
 			})
 	}, func(t *testing.T, a *app) {
-		fill := func(tx *server.Tx) error {
+		fill := func(tx *handlers.Tx) error {
 			for i, n := 0, wire.ValueBytesMax; n > 0; i++ {
 				if tx.Put(fmt.Sprint("fill", i), bytes.Repeat([]byte("f"), n)) != nil {
 					n /= 2
@@ -180,8 +180,8 @@ func TestResultFitsInsteadOfItsCopy(t *testing.T) {
 		}
 		for id, wait := range map[string]time.Duration{"retried": 0, "kept": time.Hour} {
 			s := a.open(id)
-			d.breakKinds(server.KindTaskResult)
-			a.do(s, func(tx *server.Tx) error { return answer.Start(tx, none{}) })
+			d.breakKinds(handlers.KindTaskResult)
+			a.do(s, func(tx *handlers.Tx) error { return answer.Start(tx, none{}) })
 			a.do(s, fill)
 			a.Advance(wait)
 			d.breakKinds()
@@ -190,7 +190,7 @@ func TestResultFitsInsteadOfItsCopy(t *testing.T) {
 				a.wantKept(id, 1)
 				a.retry(id)
 			}
-			a.do(s, func(tx *server.Tx) error {
+			a.do(s, func(tx *handlers.Tx) error {
 				if _, ok := tx.Get("answer"); !ok {
 					t.Errorf("the session %q lacks the answer", id)
 				}
@@ -205,8 +205,8 @@ func TestReturnedMessagesAreKept(t *testing.T) {
 	texts := strings.Fields(strings.Repeat("x ", sent))
 	t.Run("the hook fails", func(t *testing.T) {
 		d, keys := &deploy{}, &keyLog{}
-		run(t, func(mux *server.Mux) { mux.Use(keys.middleware, d.middleware); registerMail(mux) }, func(t *testing.T, a *app) {
-			d.breakKinds(server.KindUndeliverable)
+		run(t, func(mux *handlers.Mux) { mux.Use(keys.middleware, d.middleware); registerMail(mux) }, func(t *testing.T, a *app) {
+			d.breakKinds(handlers.KindUndeliverable)
 			a.do(a.open("a"), send("nobody", texts...))
 			a.Advance(10 * time.Minute)
 			a.CrashOwner("a")
@@ -217,7 +217,7 @@ func TestReturnedMessagesAreKept(t *testing.T) {
 			a.wantKept("a", 0)
 			a.wantJournal("a", strings.Split(strings.Repeat(",x to nobody: unknown_session", sent)[1:], ",")...)
 			distinct := map[string]bool{}
-			for _, key := range keys.keys[server.KindUndeliverable] {
+			for _, key := range keys.keys[handlers.KindUndeliverable] {
 				distinct[key] = true
 			}
 			if len(distinct) != sent {
@@ -226,8 +226,8 @@ func TestReturnedMessagesAreKept(t *testing.T) {
 		})
 	})
 	t.Run("there is no hook", func(t *testing.T) {
-		run(t, func(mux *server.Mux) {
-			server.HandleInternal(mux, tell, func(tx *server.Tx, text string) (none, error) { return none{}, note(tx, "%s", text) })
+		run(t, func(mux *handlers.Mux) {
+			handlers.HandleInternal(mux, tell, func(tx *handlers.Tx, text string) (none, error) { return none{}, note(tx, "%s", text) })
 		}, func(t *testing.T, a *app) {
 			s := a.open("a")
 			a.do(s, send("nobody", texts...))

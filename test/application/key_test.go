@@ -9,23 +9,23 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // keyLog records the idempotency key of each run, by the kind of request.
 type keyLog struct {
 	mu   sync.Mutex
-	keys map[server.RequestKind][]string
+	keys map[handlers.RequestKind][]string
 	// hang is the kind of request whose next run lasts until its node crashes.
-	hang  server.RequestKind
+	hang  handlers.RequestKind
 	ended bool // the test is over, and its clients leave
 }
 
-func (l *keyLog) middleware(next server.Invoker) server.Invoker {
-	return func(r server.Request) ([]byte, error) {
+func (l *keyLog) middleware(next handlers.Invoker) handlers.Invoker {
+	return func(r handlers.Request) ([]byte, error) {
 		l.mu.Lock()
 		if l.keys == nil {
-			l.keys = map[server.RequestKind][]string{}
+			l.keys = map[handlers.RequestKind][]string{}
 		}
 		if !l.ended {
 			l.keys[r.Kind] = append(l.keys[r.Kind], r.Fence.IdempotencyKey())
@@ -44,7 +44,7 @@ func (l *keyLog) middleware(next server.Invoker) server.Invoker {
 }
 
 // causes returns the runs of a kind as letters: the same letter for the same key.
-func (l *keyLog) causes(kind server.RequestKind) (letters string) {
+func (l *keyLog) causes(kind handlers.RequestKind) (letters string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var seen []string
@@ -57,31 +57,31 @@ func (l *keyLog) causes(kind server.RequestKind) (letters string) {
 	return letters
 }
 
-func (l *keyLog) hangNext(kind server.RequestKind) {
+func (l *keyLog) hangNext(kind handlers.RequestKind) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.hang = kind
 }
 
 // runEveryCause makes each kind of handler run in the session "s".
-func runEveryCause(t *testing.T, l *keyLog, crashIn server.RequestKind) {
-	var work server.TypedTask[none]
-	run(t, func(mux *server.Mux) {
+func runEveryCause(t *testing.T, l *keyLog, crashIn handlers.RequestKind) {
+	var work handlers.TypedTask[none]
+	run(t, func(mux *handlers.Mux) {
 		mux.Use(l.middleware)
 		registerPresence(mux)
-		work = server.Task(
+		work = handlers.Task(
 			mux,
 			"work",
-			func(*server.TaskCtx, none) (none, error) { return none{}, nil },
-			func(*server.Tx, none, error) error { return nil },
+			func(*handlers.TaskCtx, none) (none, error) { return none{}, nil },
+			func(*handlers.Tx, none, error) error { return nil },
 		)
-		mux.OnAlarm(func(*server.Tx, string, []byte) error { return server.Permanent(errors.New("no")) })
-		mux.OnAlarmFailure(func(*server.Tx, string, []byte, error) error { return nil })
-		mux.Handle("refuse", func(*server.Tx, []byte) ([]byte, error) { return nil, errors.New("no") })
-		mux.OnUndeliverable(func(*server.Tx, server.Message, error) error { return nil })
+		mux.OnAlarm(func(*handlers.Tx, string, []byte) error { return handlers.Permanent(errors.New("no")) })
+		mux.OnAlarmFailure(func(*handlers.Tx, string, []byte, error) error { return nil })
+		mux.Handle("refuse", func(*handlers.Tx, []byte) ([]byte, error) { return nil, errors.New("no") })
+		mux.OnUndeliverable(func(*handlers.Tx, handlers.Message, error) error { return nil })
 	}, func(t *testing.T, a *app) {
 		s := a.open("s")
-		start := a.action(func(tx *server.Tx) error {
+		start := a.action(func(tx *handlers.Tx) error {
 			return errors.Join(work.Start(tx, none{}), setAlarm(0)(tx), tx.Send("s", "refuse", nil))
 		})
 		step := func(do func()) {
@@ -114,10 +114,10 @@ func runEveryCause(t *testing.T, l *keyLog, crashIn server.RequestKind) {
 }
 
 func TestKeysOutlastCrashes(t *testing.T) {
-	for kind, want := range map[server.RequestKind]string{
-		server.KindCall: "aab", server.KindNodeCall: "aab", server.KindJoin: "abbc", server.KindLeave: "aab",
-		server.KindAlarm: "aabcd", server.KindAlarmFailure: "aabcd", server.KindTask: "aabcd", server.KindTaskResult: "aabcd",
-		server.KindMessage: "aabcd", server.KindUndeliverable: "aabcd",
+	for kind, want := range map[handlers.RequestKind]string{
+		handlers.KindCall: "aab", handlers.KindNodeCall: "aab", handlers.KindJoin: "abbc", handlers.KindLeave: "aab",
+		handlers.KindAlarm: "aabcd", handlers.KindAlarmFailure: "aabcd", handlers.KindTask: "aabcd", handlers.KindTaskResult: "aabcd",
+		handlers.KindMessage: "aabcd", handlers.KindUndeliverable: "aabcd",
 	} {
 		t.Run(string(kind), func(t *testing.T) {
 			l := &keyLog{}
@@ -149,27 +149,27 @@ func TestKeysDifferBetweenCauses(t *testing.T) {
 
 func TestKeysOutlastRetries(t *testing.T) {
 	l := &keyLog{}
-	var work server.TypedTask[none]
-	failTwice := func(kind server.RequestKind) error {
+	var work handlers.TypedTask[none]
+	failTwice := func(kind handlers.RequestKind) error {
 		if len(l.causes(kind))%3 != 0 {
 			return errors.New("no response")
 		}
 		return nil
 	}
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		mux.Use(l.middleware)
-		mux.OnAlarm(func(*server.Tx, string, []byte) error { return failTwice(server.KindAlarm) })
-		work = server.Task(mux, "work", func(*server.TaskCtx, none) (none, error) { return none{}, failTwice(server.KindTask) },
-			func(*server.Tx, none, error) error { return failTwice(server.KindTaskResult) })
+		mux.OnAlarm(func(*handlers.Tx, string, []byte) error { return failTwice(handlers.KindAlarm) })
+		work = handlers.Task(mux, "work", func(*handlers.TaskCtx, none) (none, error) { return none{}, failTwice(handlers.KindTask) },
+			func(*handlers.Tx, none, error) error { return failTwice(handlers.KindTaskResult) })
 	}, func(t *testing.T, a *app) {
 		s := a.open("s")
-		a.do(s, func(tx *server.Tx) error { return tx.SetRecurringAlarm("a", time.Now(), time.Minute, nil) })
+		a.do(s, func(tx *handlers.Tx) error { return tx.SetRecurringAlarm("a", time.Now(), time.Minute, nil) })
 		for range 2 {
-			a.do(s, func(tx *server.Tx) error { return work.Start(tx, none{}) })
+			a.do(s, func(tx *handlers.Tx) error { return work.Start(tx, none{}) })
 			a.Move("s")
 			a.Advance(45 * time.Second)
 		}
-		for _, kind := range []server.RequestKind{server.KindAlarm, server.KindTask, server.KindTaskResult} {
+		for _, kind := range []handlers.RequestKind{handlers.KindAlarm, handlers.KindTask, handlers.KindTaskResult} {
 			if got := l.causes(kind); got != "aaabbb" {
 				t.Errorf("the runs of kind %s have the keys %s, want aaabbb", kind, got)
 			}

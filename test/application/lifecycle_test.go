@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -19,12 +20,12 @@ const docTTL = 10 * time.Minute
 var touch = baton.Method[none, none]("touch")
 
 // registerDocs declares the type "doc:". Its Authorize admits users only to a session that OnCreate has written to.
-func registerDocs(mux *server.Mux) {
-	mux.HandleType("doc:", server.SessionType{
+func registerDocs(mux *handlers.Mux) {
+	mux.HandleType("doc:", handlers.SessionType{
 		TTL:           docTTL,
-		OnCreate:      func(tx *server.Tx) error { return note(tx, "created by %s", tx.Identity().Name) },
-		AuthorizeOpen: func(_ context.Context, l server.Login) (bool, error) { return l.User != "eve", nil },
-		Authorize: func(v *server.View, _ server.Login) (baton.Permission, error) {
+		OnCreate:      func(tx *handlers.Tx) error { return note(tx, "created by %s", tx.Identity().Name) },
+		AuthorizeOpen: func(_ context.Context, l handlers.Login) (bool, error) { return l.User != "eve", nil },
+		Authorize: func(v *handlers.View, _ handlers.Login) (baton.Permission, error) {
 			lines, err := journal.Get(v)
 			if len(lines) == 0 {
 				return 0, err
@@ -32,7 +33,7 @@ func registerDocs(mux *server.Mux) {
 			return baton.PermitClose, nil
 		},
 	})
-	server.Handle(mux, touch, func(*server.Tx, none) (none, error) { return none{}, nil })
+	handlers.Handle(mux, touch, func(*handlers.Tx, none) (none, error) { return none{}, nil })
 }
 
 func (a *app) wantToExist(want bool, sessions ...string) {
@@ -55,8 +56,8 @@ func TestEveryOpenerGivesTheSameTTL(t *testing.T) {
 		rig.Must(t, created.Detach(t.Context()))
 		ofNode, _, err := a.Backend().OpenSession(t.Context(), server.SessionOptions{Type: "doc", TTL: baton.TTLNever, Identity: "dan"})
 		rig.Must(t, err)
-		a.do(a.open("sender"), func(tx *server.Tx) error {
-			return touch.Send(tx.Opening(server.NewSession{Identity: "eve"}), "doc:message", none{})
+		a.do(a.open("sender"), func(tx *handlers.Tx) error {
+			return touch.Send(tx.Opening(handlers.NewSession{Identity: "eve"}), "doc:message", none{})
 		})
 		a.Advance(time.Second)
 		openers := map[string]string{"doc:ticket": "ada", "doc:login": "bob", created.ID(): "cy", ofNode: "dan", "doc:message": "eve"}
@@ -76,8 +77,8 @@ func TestEveryOpenerGivesTheSameTTL(t *testing.T) {
 
 func TestOnCreateCountsOnceThroughKills(t *testing.T) {
 	runs := make(chan struct{}, 8)
-	run(t, func(mux *server.Mux) {
-		mux.HandleType("doc:", server.SessionType{TTL: docTTL, OnCreate: func(tx *server.Tx) error {
+	run(t, func(mux *handlers.Mux) {
+		mux.HandleType("doc:", handlers.SessionType{TTL: docTTL, OnCreate: func(tx *handlers.Tx) error {
 			runs <- struct{}{}
 			time.Sleep(time.Second)
 			return note(tx, "created")
@@ -96,13 +97,13 @@ func TestOnCreateCountsOnceThroughKills(t *testing.T) {
 
 func TestFailedOnCreateIsRetried(t *testing.T) {
 	failure := errors.New("a bug")
-	run(t, func(mux *server.Mux) {
-		mux.HandleType("doc:", server.SessionType{TTL: docTTL, OnCreate: func(tx *server.Tx) error {
+	run(t, func(mux *handlers.Mux) {
+		mux.HandleType("doc:", handlers.SessionType{TTL: docTTL, OnCreate: func(tx *handlers.Tx) error {
 			return errors.Join(note(tx, "created"), failure)
 		}})
 	}, func(t *testing.T, a *app) {
 		doc := a.open("doc:1")
-		wantCode(t, a.try(doc, func(tx *server.Tx) error { return note(tx, "too early") }), baton.CodeUpgradeFailed)
+		wantCode(t, a.try(doc, func(tx *handlers.Tx) error { return note(tx, "too early") }), baton.CodeUpgradeFailed)
 		failure = nil
 		a.Advance(time.Minute)
 		a.wantJournal("doc:1", "created")
@@ -110,17 +111,17 @@ func TestFailedOnCreateIsRetried(t *testing.T) {
 }
 
 func TestAppErrorInOnCreateLeavesNoSession(t *testing.T) {
-	run(t, func(mux *server.Mux) {
-		mux.HandleType("doc:", server.SessionType{
+	run(t, func(mux *handlers.Mux) {
+		mux.HandleType("doc:", handlers.SessionType{
 			TTL: baton.TTLNever,
-			OnCreate: func(tx *server.Tx) error {
+			OnCreate: func(tx *handlers.Tx) error {
 				if tx.Identity().Name == "bob" {
 					return nil
 				}
 				return baton.AppError("plan", "upgrade your plan")
 			},
-			AuthorizeOpen: func(context.Context, server.Login) (bool, error) { return true, nil },
-			Authorize:     func(*server.View, server.Login) (baton.Permission, error) { return baton.PermitClose, nil },
+			AuthorizeOpen: func(context.Context, handlers.Login) (bool, error) { return true, nil },
+			Authorize:     func(*handlers.View, handlers.Login) (baton.Permission, error) { return baton.PermitClose, nil },
 		})
 	}, func(t *testing.T, a *app) {
 		_, err := a.Login("ada", "doc:login", baton.JoinOptions{Open: true})
@@ -163,7 +164,7 @@ func TestEachUseRestartsTheTTL(t *testing.T) {
 		},
 		"push": func(a *app, _ baton.Caller) error { return a.Backend().Push(a.t.Context(), "doc:1", nil) },
 		"message": func(a *app, sender baton.Caller) error {
-			return a.try(sender, func(tx *server.Tx) error { return touch.Send(tx, "doc:1", none{}) })
+			return a.try(sender, func(tx *handlers.Tx) error { return touch.Send(tx, "doc:1", none{}) })
 		},
 		"listener": func(a *app, _ baton.Caller) error {
 			listener, err := a.Login("bob", "doc:1", baton.JoinOptions{Listen: true})
@@ -210,16 +211,16 @@ func TestDeletedGeneratedIDNeverReturns(t *testing.T) {
 		wantCode(t, err, baton.CodeBadSessionID)
 		_, _, err = a.Backend().OpenSession(t.Context(), server.SessionOptions{ID: id})
 		wantCode(t, err, baton.CodeBadSessionID)
-		a.do(a.open("sender"), func(tx *server.Tx) error { return touch.Send(tx.Opening(server.NewSession{}), id, none{}) })
+		a.do(a.open("sender"), func(tx *handlers.Tx) error { return touch.Send(tx.Opening(handlers.NewSession{}), id, none{}) })
 		a.Advance(time.Second)
 		a.wantToExist(false, id)
 	})
 }
 
 func TestRoomForTwoAdmitsTwo(t *testing.T) {
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		registerDocs(mux)
-		mux.OnJoin(func(tx *server.Tx, _ server.Member) error {
+		mux.OnJoin(func(tx *handlers.Tx, _ handlers.Member) error {
 			time.Sleep(10 * time.Millisecond)
 			if len(tx.Members()) > 2 {
 				return baton.AppError("full", "")
@@ -255,9 +256,9 @@ func TestRoomForTwoAdmitsTwo(t *testing.T) {
 
 func TestOpenStreamHoldsItsMember(t *testing.T) {
 	talk := baton.Stream[none, string, string]("talk")
-	run(t, func(mux *server.Mux) {
-		server.HandleStream(mux, talk, server.StreamHooks[none, string, string]{})
-		mux.OnLeave(func(tx *server.Tx, m server.Member) error { return note(tx, "-%s", m.Identity) })
+	run(t, func(mux *handlers.Mux) {
+		handlers.HandleStream(mux, talk, handlers.StreamHooks[none, string, string]{})
+		mux.OnLeave(func(tx *handlers.Tx, m handlers.Member) error { return note(tx, "-%s", m.Identity) })
 	}, func(t *testing.T, a *app) {
 		ada := a.open("room")
 		_, err := talk.Open(t.Context(), ada.Session, none{})

@@ -6,15 +6,15 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 type position struct{ X, Y float64 }
 
 // keepLive returns hooks that give up value, and note what they get back.
-func keepLive[T any](value T, resumed *[]string) server.LiveHooks[T] {
-	return server.LiveHooks[T]{
-		Freeze: func(string, server.Fence) (T, error) { return value, nil },
+func keepLive[T any](value T, resumed *[]string) handlers.LiveHooks[T] {
+	return handlers.LiveHooks[T]{
+		Freeze: func(string, handlers.Fence) (T, error) { return value, nil },
 		Resume: func(_ string, _ uint64, got T, ok bool) { *resumed = append(*resumed, fmt.Sprint(got, ok)) },
 	}
 }
@@ -22,11 +22,11 @@ func keepLive[T any](value T, resumed *[]string) server.LiveHooks[T] {
 // In each case the first owner runs one build of an application, and the other nodes may run another.
 func TestLiveStateIsTyped(t *testing.T) {
 	var resumed []string
-	positions := func(mux *server.Mux) { server.HandleLiveState(mux, keepLive(position{1, 2}, &resumed)) }
-	texts := func(mux *server.Mux) { server.HandleLiveState(mux, keepLive("text", &resumed)) }
-	bytes := func(mux *server.Mux) { server.HandleLiveState(mux, keepLive([]byte(`{"X":3}`), &resumed)) }
+	positions := func(mux *handlers.Mux) { handlers.HandleLiveState(mux, keepLive(position{1, 2}, &resumed)) }
+	texts := func(mux *handlers.Mux) { handlers.HandleLiveState(mux, keepLive("text", &resumed)) }
+	bytes := func(mux *handlers.Mux) { handlers.HandleLiveState(mux, keepLive([]byte(`{"X":3}`), &resumed)) }
 	for name, c := range map[string]struct {
-		source, target func(*server.Mux)
+		source, target func(*handlers.Mux)
 		want           string
 		gap            bool
 	}{
@@ -36,8 +36,8 @@ func TestLiveStateIsTyped(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			resumed = nil
-			builds := []func(*server.Mux){c.source, c.source, c.target, c.target} // the kit makes one Mux before those of its nodes
-			register := func(mux *server.Mux) {
+			builds := []func(*handlers.Mux){c.source, c.source, c.target, c.target} // the kit makes one Mux before those of its nodes
+			register := func(mux *handlers.Mux) {
 				builds[0](mux)
 				builds = builds[1:]
 			}

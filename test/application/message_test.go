@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 )
 
 var tell = baton.Method[string, none]("tell")
 
 // registerMail notes messages and their returns. Some texts are instructions.
-func registerMail(mux *server.Mux) {
-	server.HandleInternal(mux, tell, func(tx *server.Tx, text string) (none, error) {
+func registerMail(mux *handlers.Mux) {
+	handlers.HandleInternal(mux, tell, func(tx *handlers.Tx, text string) (none, error) {
 		err := note(tx, "%s from %s", text, tx.Sender())
 		switch text {
 		case "fail":
@@ -32,15 +32,15 @@ func registerMail(mux *server.Mux) {
 		}
 		return none{}, err
 	})
-	mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
-	mux.OnUndeliverable(func(tx *server.Tx, m server.Message, why error) error {
+	mux.OnAlarm(func(*handlers.Tx, string, []byte) error { return nil })
+	mux.OnUndeliverable(func(tx *handlers.Tx, m handlers.Message, why error) error {
 		text, err := tell.DecodeRequest(m.Payload)
 		return errors.Join(err, note(tx, "%s to %s: %v", text, m.To, baton.CodeOf(why)))
 	})
 }
 
-func send(to string, texts ...string) func(*server.Tx) error {
-	return func(tx *server.Tx) (err error) {
+func send(to string, texts ...string) func(*handlers.Tx) error {
+	return func(tx *handlers.Tx) (err error) {
 		for _, text := range texts {
 			err = errors.Join(err, tell.Send(tx, to, text))
 		}
@@ -54,11 +54,11 @@ func TestMessagesArriveOnceAndInOrder(t *testing.T) {
 		a.open("b").Leave()
 		wantCode(
 			t,
-			a.try(from, func(tx *server.Tx) error { return errors.Join(send("b", "void")(tx), errors.New("no")) }),
+			a.try(from, func(tx *handlers.Tx) error { return errors.Join(send("b", "void")(tx), errors.New("no")) }),
 			baton.CodeHandlerError,
 		)
 		a.do(from, send("b", "1", "wait", "2"))
-		a.do(from, func(tx *server.Tx) error { return errors.Join(send("b", "3")(tx), tx.Destroy()) })
+		a.do(from, func(tx *handlers.Tx) error { return errors.Join(send("b", "3")(tx), tx.Destroy()) })
 		a.CrashOwner("b") // during the handler that waits
 		a.Advance(2 * time.Second)
 		a.wantJournal("b", "1 from a", "wait from a", "2 from a", "3 from a")
@@ -84,7 +84,7 @@ func TestUndeliverableMessagesReturn(t *testing.T) {
 func TestMessageDoesNotReturnToALaterSession(t *testing.T) {
 	run(t, registerMail, func(t *testing.T, a *app) {
 		a.open("b")
-		a.do(a.open("a"), func(tx *server.Tx) error { return errors.Join(send("b", "wait", "fail")(tx), tx.Destroy()) })
+		a.do(a.open("a"), func(tx *handlers.Tx) error { return errors.Join(send("b", "wait", "fail")(tx), tx.Destroy()) })
 		a.open("a")
 		a.Advance(2 * time.Second)
 		a.wantJournal("a")
@@ -99,7 +99,7 @@ func TestFullInboxFailsOnlyItsSender(t *testing.T) {
 		a.do(from, send("b", strings.Fields(strings.Repeat("x ", wire.SendsMax-1))...))
 		wantCode(
 			t,
-			a.try(from, func(tx *server.Tx) error { return errors.Join(note(tx, "sent"), send("b", "y")(tx)) }),
+			a.try(from, func(tx *handlers.Tx) error { return errors.Join(note(tx, "sent"), send("b", "y")(tx)) }),
 			baton.CodeInboxFull,
 		)
 		a.do(other, send("b", "z"))
@@ -113,9 +113,9 @@ func TestFullInboxFailsOnlyItsSender(t *testing.T) {
 // Large messages are split over several proposals, and a handler with too many effects fails alone.
 func TestLargeDeliveries(t *testing.T) {
 	fill := baton.Method[int, none]("fill")
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		registerMail(mux)
-		server.HandleInternal(mux, fill, func(tx *server.Tx, times int) (_ none, err error) {
+		handlers.HandleInternal(mux, fill, func(tx *handlers.Tx, times int) (_ none, err error) {
 			for range times {
 				err = errors.Join(err, tx.SetAlarm("a", time.Now().Add(time.Hour), make([]byte, 900<<10)))
 			}
@@ -123,7 +123,7 @@ func TestLargeDeliveries(t *testing.T) {
 		})
 	}, func(t *testing.T, a *app) {
 		a.open("b")
-		a.do(a.open("a"), func(tx *server.Tx) error {
+		a.do(a.open("a"), func(tx *handlers.Tx) error {
 			return errors.Join(fill.Send(tx, "b", 3), fill.Send(tx, "b", 5), fill.Send(tx, "b", 2))
 		})
 		a.wantJournal("b", "3", "2")

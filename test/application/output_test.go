@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 )
 
 // kept returns what a client makes of the outputs that a session keeps for a task.
-func kept(task server.TypedTask[int], from server.Source) (values []string, err error) {
+func kept(task handlers.TypedTask[int], from handlers.Source) (values []string, err error) {
 	for after, more := uint64(0), true; more && err == nil; {
 		var page []baton.Output[json.RawMessage]
 		page, more, err = task.Output(from, after)
@@ -32,8 +32,8 @@ func kept(task server.TypedTask[int], from server.Source) (values []string, err 
 
 func TestOutputIsKeptUntilTheTaskEnds(t *testing.T) {
 	var c counter
-	run(t, func(mux *server.Mux) {
-		c.task = server.Task(mux, "count", count, func(tx *server.Tx, _ string, _ error) error {
+	run(t, func(mux *handlers.Mux) {
+		c.task = handlers.Task(mux, "count", count, func(tx *handlers.Tx, _ string, _ error) error {
 			values, err := kept(c.task, tx)
 			return errors.Join(err, note(tx, "%s", values))
 		})
@@ -41,7 +41,7 @@ func TestOutputIsKeptUntilTheTaskEnds(t *testing.T) {
 		s := a.open("s")
 		want := func(values ...string) {
 			t.Helper()
-			a.do(s, func(tx *server.Tx) error {
+			a.do(s, func(tx *handlers.Tx) error {
 				got, err := kept(c.task, tx)
 				if !slices.Equal(got, values) {
 					t.Errorf("the session has %v, want %v", got, values)
@@ -53,7 +53,7 @@ func TestOutputIsKeptUntilTheTaskEnds(t *testing.T) {
 		a.Advance(5500 * time.Millisecond)
 		want("0", "1", "2", "3", "4")
 		a.CrashOwner("s")
-		a.do(s, func(tx *server.Tx) error {
+		a.do(s, func(tx *handlers.Tx) error {
 			page, _, err := c.task.Output(tx, 5)
 			if len(page) == 0 || !page[0].Discard || page[0].Index != 3 {
 				t.Errorf("the second attempt begins with %+v", page)
@@ -68,7 +68,7 @@ func TestOutputIsKeptUntilTheTaskEnds(t *testing.T) {
 		a.do(s, c.start(8))
 		a.Advance(2500 * time.Millisecond)
 		want("0", "1")
-		a.do(s, func(tx *server.Tx) error {
+		a.do(s, func(tx *handlers.Tx) error {
 			c.task.Cancel(tx)
 			return c.task.Start(tx, 8)
 		})
@@ -80,7 +80,7 @@ func TestOutputIsKeptUntilTheTaskEnds(t *testing.T) {
 func TestClientReadsOutputsAsLargeAsAValue(t *testing.T) {
 	var c counter
 	largest := strings.Repeat("<", wire.ValueBytesMax-2)
-	run(t, c.register(func(task *server.TaskCtx, n int) (string, error) {
+	run(t, c.register(func(task *handlers.TaskCtx, n int) (string, error) {
 		wantCode(t, task.Emit(json.RawMessage(`"x`+largest+`"`)), baton.CodeValueTooLarge)
 		for range n {
 			if err := task.Emit(json.RawMessage(`"` + strings.Repeat("x", len(largest)) + `"`)); err != nil {
@@ -115,12 +115,12 @@ func TestTaskCallsItsSessionUntilItIsCancelled(t *testing.T) {
 	var c counter
 	var proceed chan none
 	var late, reserved error
-	run(t, func(mux *server.Mux) {
-		mux.HandleInternal("step", func(tx *server.Tx, payload []byte) ([]byte, error) {
+	run(t, func(mux *handlers.Mux) {
+		mux.HandleInternal("step", func(tx *handlers.Tx, payload []byte) ([]byte, error) {
 			values, err := kept(c.task, tx)
 			return payload, errors.Join(err, note(tx, "%s after %s", payload, values))
 		})
-		c.register(func(task *server.TaskCtx, n int) (string, error) {
+		c.register(func(task *handlers.TaskCtx, n int) (string, error) {
 			if n == 0 {
 				<-proceed
 				_, late = task.Call(task, "step", []byte("late"))
@@ -137,7 +137,7 @@ func TestTaskCallsItsSessionUntilItIsCancelled(t *testing.T) {
 		a.do(s, c.start(1))
 		a.AwaitTasks("s")
 		a.do(s, c.start(0))
-		a.do(s, func(tx *server.Tx) error { c.task.Cancel(tx); return nil })
+		a.do(s, func(tx *handlers.Tx) error { c.task.Cancel(tx); return nil })
 		close(proceed)
 		a.Advance(time.Second)
 		a.wantJournal("s", "call after [1 2]", "call ok")

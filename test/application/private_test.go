@@ -9,25 +9,25 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 )
 
 var (
 	said = baton.Topic[string]("said")
-	who  = baton.Method[none, server.Caller]("who")
+	who  = baton.Method[none, handlers.Caller]("who")
 )
 
-func registerWho(mux *server.Mux) {
-	server.HandleRead(mux, who, func(v *server.View, _ none) (server.Caller, error) {
+func registerWho(mux *handlers.Mux) {
+	handlers.HandleRead(mux, who, func(v *handlers.View, _ none) (handlers.Caller, error) {
 		caller, _ := v.Member()
 		return caller, nil
 	})
 }
 
 // sayTo returns a handler that pushes a text n times.
-func sayTo(id, text string, n int) func(*server.Tx) error {
-	return func(tx *server.Tx) (err error) {
+func sayTo(id, text string, n int) func(*handlers.Tx) error {
+	return func(tx *handlers.Tx) (err error) {
 		for range n {
 			err = errors.Join(err, said.Push(tx.To(id), text))
 		}
@@ -35,8 +35,8 @@ func sayTo(id, text string, n int) func(*server.Tx) error {
 	}
 }
 
-func sayToAll(text string) func(*server.Tx) error {
-	return func(tx *server.Tx) error { return said.Push(tx, text) }
+func sayToAll(text string) func(*handlers.Tx) error {
+	return func(tx *handlers.Tx) error { return said.Push(tx, text) }
 }
 
 // wantSaid checks a client's pushes, and that it has missed none.
@@ -70,7 +70,7 @@ func TestPrivatePushes(t *testing.T) {
 		for _, s := range impostors {
 			wantSaid(t, s, "all")
 		}
-		if caller, err := who.Query(t.Context(), a.Backend().Session("room"), none{}); err != nil || caller != (server.Caller{}) {
+		if caller, err := who.Query(t.Context(), a.Backend().Session("room"), none{}); err != nil || caller != (handlers.Caller{}) {
 			t.Errorf("a node is the member %+v, %v", caller, err)
 		}
 	})
@@ -81,7 +81,7 @@ func TestManyPushesForOthersAreNoGap(t *testing.T) {
 	run(t, registerWho, func(t *testing.T, a *app) {
 		ada := a.open("room")
 		bob := a.Join("bob", ada)
-		slow := a.action(func(*server.Tx) error { time.Sleep(10 * time.Millisecond); return nil })
+		slow := a.action(func(*handlers.Tx) error { time.Sleep(10 * time.Millisecond); return nil })
 		many := a.action(sayTo("eve", "x", wire.OutboxMax))
 		var wg sync.WaitGroup
 		for _, action := range []int{slow, many, many, many} {
@@ -113,9 +113,9 @@ func TestOutboxGoesOnWithoutARecipient(t *testing.T) {
 func TestMessageOpensItsReceiver(t *testing.T) {
 	run(t, registerMail, func(t *testing.T, a *app) {
 		from := a.open("a")
-		open := func(identity, text string) func(*server.Tx) error {
-			return func(tx *server.Tx) error {
-				return tell.Send(tx.Opening(server.NewSession{Identity: identity}), "b", text)
+		open := func(identity, text string) func(*handlers.Tx) error {
+			return func(tx *handlers.Tx) error {
+				return tell.Send(tx.Opening(handlers.NewSession{Identity: identity}), "b", text)
 			}
 		}
 		wantCode(t, a.try(from, open("\xff", "0")), baton.CodeBadRequest)

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -42,7 +42,7 @@ func readPushes(ctx context.Context, s *baton.Session, n int) (payloads []string
 }
 
 func TestLoopsOverPushesLoseNone(t *testing.T) {
-	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+	run(t, func(*handlers.Mux) {}, func(t *testing.T, a *app) {
 		s := a.openBare("s")
 		want := func(ctx context.Context, n int, wantErr error, payloads ...string) {
 			t.Helper()
@@ -75,7 +75,7 @@ func TestLoopsOverPushesLoseNone(t *testing.T) {
 }
 
 func TestLoopOverPushesIsRefusedBesideOnPush(t *testing.T) {
-	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+	run(t, func(*handlers.Mux) {}, func(t *testing.T, a *app) {
 		_, err := readPushes(t.Context(), a.open("s").Session, 1)
 		wantCode(t, err, baton.CodeBadRequest)
 	})
@@ -83,11 +83,11 @@ func TestLoopOverPushesIsRefusedBesideOnPush(t *testing.T) {
 
 // A session's only client can push more than the outbox holds only if its loop acknowledges the pushes.
 func TestLoopAcknowledgesPushes(t *testing.T) {
-	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+	run(t, func(*handlers.Mux) {}, func(t *testing.T, a *app) {
 		s, err := a.Client("ada").Open(t.Context(), baton.OpenOptions{})
 		rig.Must(t, err)
 		for range wire.OutboxMax + 1 {
-			a.do(s, func(tx *server.Tx) error { return tx.Push([]byte("x")) })
+			a.do(s, func(tx *handlers.Tx) error { return tx.Push([]byte("x")) })
 			_, err := readPushes(t.Context(), s, 1)
 			rig.Must(t, err)
 		}
@@ -96,7 +96,7 @@ func TestLoopAcknowledgesPushes(t *testing.T) {
 
 func TestLoopOverPushesContinuesAfterAGap(t *testing.T) {
 	const last = 3 * wire.OutboxMax
-	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+	run(t, func(*handlers.Mux) {}, func(t *testing.T, a *app) {
 		s := a.openBare("s")
 		for i := range last {
 			a.push("s", fmt.Sprint(i+1))

@@ -10,12 +10,12 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/server"
 )
 
-func listMembers(tx *server.Tx) string {
+func listMembers(tx *handlers.Tx) string {
 	var names []string
 	for _, m := range tx.Members() {
 		names = append(names, m.ID)
@@ -23,9 +23,13 @@ func listMembers(tx *server.Tx) string {
 	return strings.Join(names, " ")
 }
 
-func registerPresence(mux *server.Mux) {
-	mux.OnJoin(func(tx *server.Tx, m server.Member) error { return note(tx, "+%s: %s", m.Identity, listMembers(tx)) })
-	mux.OnLeave(func(tx *server.Tx, m server.Member) error { return note(tx, "-%s: %s", m.Identity, listMembers(tx)) })
+func registerPresence(mux *handlers.Mux) {
+	mux.OnJoin(func(tx *handlers.Tx, m handlers.Member) error {
+		return note(tx, "+%s: %s", m.Identity, listMembers(tx))
+	})
+	mux.OnLeave(func(tx *handlers.Tx, m handlers.Member) error {
+		return note(tx, "-%s: %s", m.Identity, listMembers(tx))
+	})
 }
 
 func TestJoinAndLeave(t *testing.T) {
@@ -48,20 +52,20 @@ func TestJoinAndLeave(t *testing.T) {
 }
 
 func TestJoinHookThatFailsRefuses(t *testing.T) {
-	run(t, func(mux *server.Mux) {
-		mux.OnJoin(func(tx *server.Tx, m server.Member) error {
+	run(t, func(mux *handlers.Mux) {
+		mux.OnJoin(func(tx *handlers.Tx, m handlers.Member) error {
 			if m.Identity == "bob" {
 				return errors.New("no seat")
 			}
 			return nil
 		})
-		mux.OnLeave(func(tx *server.Tx, m server.Member) error { return note(tx, "-%s", m.Identity) })
+		mux.OnLeave(func(tx *handlers.Tx, m handlers.Member) error { return note(tx, "-%s", m.Identity) })
 	}, func(t *testing.T, a *app) {
 		ada := a.open("room")
 		_, err := a.Client("bob").Resume(t.Context(), "room", ada.Secret())
 		wantCode(t, err, baton.CodePermissionDenied)
 		a.CrashOwner("room")
-		a.do(ada, func(tx *server.Tx) error { return note(tx, "%s", listMembers(tx)) })
+		a.do(ada, func(tx *handlers.Tx) error { return note(tx, "%s", listMembers(tx)) })
 		ada.Leave()
 		a.wantJournal("room", "ada", "-ada")
 		a.Advance(2 * time.Hour)
@@ -79,7 +83,7 @@ func TestMemberThatIsLostWithTheOwnerLeaves(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		busy := a.action(func(tx *server.Tx) error { time.Sleep(5 * time.Second); return nil })
+		busy := a.action(func(tx *handlers.Tx) error { time.Sleep(5 * time.Second); return nil })
 		go func() { _, _ = runAction.Call(t.Context(), s, busy) }()
 		a.Settle()
 		_ = client.Close()
@@ -92,20 +96,20 @@ func TestMemberThatIsLostWithTheOwnerLeaves(t *testing.T) {
 }
 
 func TestMembersWithoutHooks(t *testing.T) {
-	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+	run(t, func(*handlers.Mux) {}, func(t *testing.T, a *app) {
 		ada := a.open("room")
 		a.Join("bob", ada)
 		a.Join("eve", ada).Leave()
-		a.do(ada, func(tx *server.Tx) error { return note(tx, "%s", listMembers(tx)) })
+		a.do(ada, func(tx *handlers.Tx) error { return note(tx, "%s", listMembers(tx)) })
 		a.wantJournal("room", "ada bob")
 	})
 }
 
 func TestCloseDeliversTheLastReplyAndPush(t *testing.T) {
-	run(t, func(*server.Mux) {}, func(t *testing.T, a *app) {
+	run(t, func(*handlers.Mux) {}, func(t *testing.T, a *app) {
 		ada := a.open("room")
 		bob := a.Join("bob", ada)
-		a.do(ada, func(tx *server.Tx) error { return errors.Join(tx.Push([]byte("bye")), tx.Destroy()) })
+		a.do(ada, func(tx *handlers.Tx) error { return errors.Join(tx.Push([]byte("bye")), tx.Destroy()) })
 		wantCode(t, bob.Err(), baton.CodeSessionClosed)
 		if len(bob.Pushes()) != 1 || a.Owner("room") != "" {
 			t.Errorf("pushes %v, owner %q", bob.Pushes(), a.Owner("room"))
@@ -114,9 +118,9 @@ func TestCloseDeliversTheLastReplyAndPush(t *testing.T) {
 }
 
 func TestExpiryHook(t *testing.T) {
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		registerMail(mux)
-		mux.OnExpiry(func(tx *server.Tx) error {
+		mux.OnExpiry(func(tx *handlers.Tx) error {
 			lines, err := journal.Get(tx)
 			if len(lines) == 1 {
 				return errors.Join(note(tx, "once more"), tx.SetAlarm("later", time.Now().Add(time.Minute), nil))
@@ -126,7 +130,7 @@ func TestExpiryHook(t *testing.T) {
 	}, func(t *testing.T, a *app) {
 		a.open("archive")
 		s := a.Open("ada", baton.OpenOptions{ID: "s", TTL: time.Minute})
-		a.do(s, func(tx *server.Tx) error { return note(tx, "state") })
+		a.do(s, func(tx *handlers.Tx) error { return note(tx, "state") })
 		s.Leave()
 		a.Advance(150 * time.Second)
 		a.wantToExist(true, "s") // a query would restart the TTL
@@ -143,9 +147,9 @@ func TestExpiryHook(t *testing.T) {
 func TestRefusedCallLeavesNoTraceInASharedCommit(t *testing.T) {
 	run(t, registerMail, func(t *testing.T, a *app) {
 		first := a.open("room")
-		slow := a.action(func(*server.Tx) error { time.Sleep(time.Second); return nil })
-		good := a.action(func(tx *server.Tx) error { return note(tx, "good") })
-		bad := a.action(func(tx *server.Tx) error {
+		slow := a.action(func(*handlers.Tx) error { time.Sleep(time.Second); return nil })
+		good := a.action(func(tx *handlers.Tx) error { return note(tx, "good") })
+		bad := a.action(func(tx *handlers.Tx) error {
 			err := note(tx, "bad")
 			for i := range wire.AlarmsMax + 1 {
 				err = errors.Join(err, tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil))
@@ -178,18 +182,18 @@ func TestRefusedCallLeavesNoTraceInASharedCommit(t *testing.T) {
 
 // A full session still records its members, and can be closed.
 func TestFullRoom(t *testing.T) {
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		registerMail(mux)
-		mux.OnJoin(func(*server.Tx, server.Member) error { return nil })
+		mux.OnJoin(func(*handlers.Tx, handlers.Member) error { return nil })
 	}, func(t *testing.T, a *app) {
 		ada := a.open("room")
-		a.do(ada, func(tx *server.Tx) (err error) {
+		a.do(ada, func(tx *handlers.Tx) (err error) {
 			for i := range wire.AlarmsMax - 1 {
 				err = errors.Join(err, tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil))
 			}
 			return err
 		})
-		a.do(ada, func(tx *server.Tx) error {
+		a.do(ada, func(tx *handlers.Tx) error {
 			for size, i := wire.ValueBytesMax, 0; size > 0; i++ {
 				if tx.Put(fmt.Sprint(i), make([]byte, size)) != nil {
 					size /= 2
@@ -197,7 +201,7 @@ func TestFullRoom(t *testing.T) {
 			}
 			return nil
 		})
-		a.do(a.Join(strings.Repeat("b", 200), ada), func(tx *server.Tx) error {
+		a.do(a.Join(strings.Repeat("b", 200), ada), func(tx *handlers.Tx) error {
 			if len(tx.Members()) != 2 {
 				t.Errorf("members: %v", tx.Members())
 			}
@@ -209,9 +213,9 @@ func TestFullRoom(t *testing.T) {
 
 // The hook's message does not fit the receiver's inbox at first.
 func TestLeaveHookWaitsForRoom(t *testing.T) {
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		registerMail(mux)
-		mux.OnLeave(func(tx *server.Tx, m server.Member) error {
+		mux.OnLeave(func(tx *handlers.Tx, m handlers.Member) error {
 			return errors.Join(note(tx, "-%s", m.ID), send("b", "left")(tx))
 		})
 	}, func(t *testing.T, a *app) {

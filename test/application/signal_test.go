@@ -10,12 +10,12 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
-func registerSignals(mux *server.Mux) {
+func registerSignals(mux *handlers.Mux) {
 	mux.RelaySignal("cursor")
-	mux.HandleSignal("ping", func(r *server.Room, s baton.Signal) { _ = r.SendSignalTo(s.From.ID, "pong", s.Payload) })
+	mux.HandleSignal("ping", func(r *handlers.Room, s baton.Signal) { _ = r.SendSignalTo(s.From.ID, "pong", s.Payload) })
 }
 
 // watcher records a client's signals and the presence that it sees.
@@ -69,8 +69,8 @@ func TestSignals(t *testing.T) {
 		a.wantSeen(adas, &adas.signals, " pong 2")
 		wantCode(t, ada.SendSignal("pong", nil), baton.CodeUnknownMethod)
 		wantCode(t, ada.SendSignal("cursor", make([]byte, 5000)), baton.CodeValueTooLarge)
-		_ = a.try(ada, func(tx *server.Tx) error { return errors.Join(tx.SendSignal("dropped", nil), errors.New("no")) })
-		a.do(ada, func(tx *server.Tx) error { return tx.SendSignalTo("bob", "kept", []byte("3")) })
+		_ = a.try(ada, func(tx *handlers.Tx) error { return errors.Join(tx.SendSignal("dropped", nil), errors.New("no")) })
+		a.do(ada, func(tx *handlers.Tx) error { return tx.SendSignalTo("bob", "kept", []byte("3")) })
 		a.wantSeen(bobs, &bobs.signals, "ada cursor 1", " kept 3")
 		a.wantSeen(adas, &adas.signals, " pong 2")
 	})
@@ -80,7 +80,7 @@ func TestSignalsDoNotWaitForHandlers(t *testing.T) {
 	run(t, registerSignals, func(t *testing.T, a *app) {
 		ada := a.open("room")
 		bobs := watch(a.Join("bob", ada))
-		busy := a.action(func(tx *server.Tx) error { <-tx.Context().Done(); return nil })
+		busy := a.action(func(tx *handlers.Tx) error { <-tx.Context().Done(); return nil })
 		go func() { _, _ = runAction.Call(t.Context(), ada, busy) }()
 		a.Settle()
 		_ = ada.SendSignal("cursor", []byte("1"))

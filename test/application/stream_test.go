@@ -14,23 +14,23 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 type (
-	talkHooks  = server.StreamHooks[int, string, string]
-	talkServer = server.Stream[string]
+	talkHooks  = handlers.StreamHooks[int, string, string]
+	talkServer = handlers.Stream[string]
 	talkClient = baton.ClientStream[string, string]
 )
 
 var (
 	talk  = baton.Stream[int, string, string]("talk")
-	heard = server.Key[int]("heard")
+	heard = handlers.Key[int]("heard")
 )
 
 // serveTalk registers the stream talk. By default it counts and echoes each message, and notes its end in the journal.
 // Unless it has an open hook, which may start a task, it closes after the client's last message.
-func serveTalk(hooks talkHooks) func(*server.Mux) {
+func serveTalk(hooks talkHooks) func(*handlers.Mux) {
 	if hooks.Message == nil {
 		hooks.Message = countAndEcho
 	}
@@ -40,19 +40,19 @@ func serveTalk(hooks talkHooks) func(*server.Mux) {
 	if hooks.Close == nil {
 		hooks.Close = noteEnd
 	}
-	return func(mux *server.Mux) { server.HandleStream(mux, talk, hooks) }
+	return func(mux *handlers.Mux) { handlers.HandleStream(mux, talk, hooks) }
 }
 
-func closeStream(_ *server.Tx, s *talkServer) error { return s.Close() }
+func closeStream(_ *handlers.Tx, s *talkServer) error { return s.Close() }
 
-func countAndEcho(tx *server.Tx, s *talkServer, m string) error {
+func countAndEcho(tx *handlers.Tx, s *talkServer, m string) error {
 	if _, err := heard.Update(tx, func(n int) int { return n + 1 }); err != nil {
 		return err
 	}
 	return s.Send(m)
 }
 
-func noteEnd(tx *server.Tx, s *talkServer, end server.StreamEnd) error {
+func noteEnd(tx *handlers.Tx, s *talkServer, end handlers.StreamEnd) error {
 	n, err := heard.Get(tx)
 	return errors.Join(err, note(tx, "%s: heard %d, sent %d", end.Reason, n, s.Sent()))
 }
@@ -61,7 +61,7 @@ func noteEnd(tx *server.Tx, s *talkServer, end server.StreamEnd) error {
 type speaker struct {
 	pause    time.Duration // before each number
 	padding  int           // bytes after each number
-	options  []server.TaskOption
+	options  []handlers.TaskOption
 	attempts atomic.Int32
 	queued   atomic.Int32 // calls of Send that have returned nil
 }
@@ -71,21 +71,21 @@ type speech struct {
 	Count  int
 }
 
-func (sp *speaker) register(mux *server.Mux) {
-	speak := server.Task(mux, "speak", sp.speak, func(tx *server.Tx, _ none, err error) error {
-		if s, isOpen := server.FindStream(tx, talk, tx.TaskKey()); isOpen {
+func (sp *speaker) register(mux *handlers.Mux) {
+	speak := handlers.Task(mux, "speak", sp.speak, func(tx *handlers.Tx, _ none, err error) error {
+		if s, isOpen := handlers.FindStream(tx, talk, tx.TaskKey()); isOpen {
 			return s.Fail(err)
 		}
 		return note(tx, "task: %v", baton.CodeOf(err))
 	}, sp.options...)
 	serveTalk(talkHooks{
-		Open: func(tx *server.Tx, s *talkServer, count int) error {
+		Open: func(tx *handlers.Tx, s *talkServer, count int) error {
 			return speak.WithKey(s.ID()).Start(tx, speech{s.ID(), count})
 		},
 	})(mux)
 }
 
-func (sp *speaker) speak(t *server.TaskCtx, in speech) (none, error) {
+func (sp *speaker) speak(t *handlers.TaskCtx, in speech) (none, error) {
 	sp.attempts.Add(1)
 	next := 0
 	_, err := t.Resume(&next)
@@ -95,7 +95,7 @@ func (sp *speaker) speak(t *server.TaskCtx, in speech) (none, error) {
 		case <-t.Done():
 			return none{}, nil // as much code does
 		}
-		if err = server.TaskStream(t, talk, in.Stream).Send(numbered(next, sp.padding), next+1); err == nil {
+		if err = handlers.TaskStream(t, talk, in.Stream).Send(numbered(next, sp.padding), next+1); err == nil {
 			sp.queued.Add(1)
 		}
 	}
@@ -155,8 +155,8 @@ func wantEOF(t *testing.T, st *talkClient) {
 
 func (a *app) wantNoStream(s *batontest.Session) {
 	a.t.Helper()
-	a.do(s, func(tx *server.Tx) error {
-		if open := server.OpenStreams(tx, talk); len(open) > 0 {
+	a.do(s, func(tx *handlers.Tx) error {
+		if open := handlers.OpenStreams(tx, talk); len(open) > 0 {
 			return fmt.Errorf("%d streams are open", len(open))
 		}
 		return nil
@@ -218,11 +218,11 @@ func TestEndOfTheClientsMessagesDoesNotCutATasksAnswer(t *testing.T) {
 }
 
 func TestOnlyAHandlerEndsAStreamCleanly(t *testing.T) {
-	register := func(mux *server.Mux) {
-		speak := server.Task(mux, "speak", func(t *server.TaskCtx, id string) (none, error) {
-			return none{}, server.Permanent(errors.Join(server.TaskStream(t, talk, id).Send("0", nil), errors.New("cut off")))
-		}, func(*server.Tx, none, error) error { return nil })
-		serveTalk(talkHooks{Open: func(tx *server.Tx, s *talkServer, _ int) error { return speak.Start(tx, s.ID()) }})(mux)
+	register := func(mux *handlers.Mux) {
+		speak := handlers.Task(mux, "speak", func(t *handlers.TaskCtx, id string) (none, error) {
+			return none{}, handlers.Permanent(errors.Join(handlers.TaskStream(t, talk, id).Send("0", nil), errors.New("cut off")))
+		}, func(*handlers.Tx, none, error) error { return nil })
+		serveTalk(talkHooks{Open: func(tx *handlers.Tx, s *talkServer, _ int) error { return speak.Start(tx, s.ID()) }})(mux)
 	}
 	run(t, register, func(t *testing.T, a *app) {
 		st := openTalk(t, a.open("s"), 0)
@@ -253,11 +253,11 @@ func TestCloseAfterTheEndOfTheMessagesCancelsTheAnswer(t *testing.T) {
 }
 
 func TestStreamFailsWithTheResultHandlerOfItsTask(t *testing.T) {
-	register := func(mux *server.Mux) {
-		speak := server.Task(mux, "speak", func(t *server.TaskCtx, id string) (none, error) {
-			return none{}, server.TaskStream(t, talk, id).Send("0", nil)
-		}, func(*server.Tx, none, error) error { return errors.New("the handler has a bug") })
-		serveTalk(talkHooks{Open: func(tx *server.Tx, s *talkServer, _ int) error { return speak.Start(tx, s.ID()) }})(mux)
+	register := func(mux *handlers.Mux) {
+		speak := handlers.Task(mux, "speak", func(t *handlers.TaskCtx, id string) (none, error) {
+			return none{}, handlers.TaskStream(t, talk, id).Send("0", nil)
+		}, func(*handlers.Tx, none, error) error { return errors.New("the handler has a bug") })
+		serveTalk(talkHooks{Open: func(tx *handlers.Tx, s *talkServer, _ int) error { return speak.Start(tx, s.ID()) }})(mux)
 	}
 	run(t, register, func(t *testing.T, a *app) {
 		if got, err := recvEnd(t, openTalk(t, a.open("s"), 0), 0); got != 1 || baton.CodeOf(err) != baton.CodeHandlerError {
@@ -270,7 +270,7 @@ func TestExpulsionClosesTheUsersStreams(t *testing.T) {
 	run(t, serveTalk(talkHooks{}), func(t *testing.T, a *app) {
 		s := a.open("s")
 		own, expelled := openTalk(t, s, 0), openTalk(t, a.Join("eve", s), 0)
-		a.do(s, func(tx *server.Tx) error { return errors.Join(tx.Expel("eve"), broadcast("0")(tx)) })
+		a.do(s, func(tx *handlers.Tx) error { return errors.Join(tx.Expel("eve"), broadcast("0")(tx)) })
 		if got, err := recvEnd(t, expelled, 0); got != 0 || baton.CodeOf(err) != baton.CodeStreamLost {
 			t.Errorf("the stream has ended after %d messages with %v", got, err)
 		}
@@ -280,7 +280,7 @@ func TestExpulsionClosesTheUsersStreams(t *testing.T) {
 }
 
 func TestStreamsThatComeAndGoQuicklyAreNotRefused(t *testing.T) {
-	run(t, serveTalk(talkHooks{Close: func(*server.Tx, *talkServer, server.StreamEnd) error {
+	run(t, serveTalk(talkHooks{Close: func(*handlers.Tx, *talkServer, handlers.StreamEnd) error {
 		time.Sleep(10 * time.Millisecond)
 		return nil
 	}}), func(t *testing.T, a *app) {
@@ -307,9 +307,9 @@ func TestStreamsThatComeAndGoQuicklyAreNotRefused(t *testing.T) {
 // TestStreamWhoseOpeningWasGivenUpIsClosed: the context ends while the Write of the open hook is being committed.
 func TestStreamWhoseOpeningWasGivenUpIsClosed(t *testing.T) {
 	var giveUp context.CancelFunc
-	register := func(mux *server.Mux) {
+	register := func(mux *handlers.Mux) {
 		serveTalk(talkHooks{})(mux)
-		mux.Handle("give up", func(*server.Tx, []byte) ([]byte, error) { // it runs behind the hook, in the same batch
+		mux.Handle("give up", func(*handlers.Tx, []byte) ([]byte, error) { // it runs behind the hook, in the same batch
 			giveUp()
 			time.Sleep(time.Millisecond)
 			return nil, nil
@@ -319,7 +319,7 @@ func TestStreamWhoseOpeningWasGivenUpIsClosed(t *testing.T) {
 		s := a.open("s")
 		var ctx context.Context
 		ctx, giveUp = context.WithCancel(t.Context())
-		block := a.action(func(*server.Tx) error { time.Sleep(10 * time.Millisecond); return nil })
+		block := a.action(func(*handlers.Tx) error { time.Sleep(10 * time.Millisecond); return nil })
 		var calls sync.WaitGroup
 		for _, call := range []func(){
 			func() { _, _ = runAction.Call(t.Context(), s, block) },
@@ -340,7 +340,7 @@ func TestStreamWhoseOpeningWasGivenUpIsClosed(t *testing.T) {
 
 // TestCutStreamDoesNotEndCleanly: the task returns nil when its time is up.
 func TestCutStreamDoesNotEndCleanly(t *testing.T) {
-	sp := &speaker{pause: 20 * time.Millisecond, options: []server.TaskOption{server.TaskTimeout(time.Second), server.TaskAttempts(2)}}
+	sp := &speaker{pause: 20 * time.Millisecond, options: []handlers.TaskOption{handlers.TaskTimeout(time.Second), handlers.TaskAttempts(2)}}
 	run(t, sp.register, func(t *testing.T, a *app) {
 		got, err := recvEnd(t, openTalk(t, a.open("s"), 150), 0)
 		wantCode(t, err, baton.CodeTaskLost)
@@ -462,13 +462,13 @@ func TestCloseComesAfterTheClientsMessages(t *testing.T) {
 
 func TestFailedHookClosesItsStream(t *testing.T) {
 	for name, c := range map[string]struct {
-		fail func(*server.Tx) error
+		fail func(*handlers.Tx) error
 		code baton.Code
 	}{
-		"error":   {func(*server.Tx) error { return baton.AppError("rude", "") }, baton.CodeApplicationError},
-		"panic":   {func(*server.Tx) error { panic("rude") }, baton.CodeHandlerPanic},
-		"timeout": {func(tx *server.Tx) error { <-tx.Context().Done(); return nil }, baton.CodeHandlerTimeout},
-		"refused by the log": {func(tx *server.Tx) error {
+		"error":   {func(*handlers.Tx) error { return baton.AppError("rude", "") }, baton.CodeApplicationError},
+		"panic":   {func(*handlers.Tx) error { panic("rude") }, baton.CodeHandlerPanic},
+		"timeout": {func(tx *handlers.Tx) error { <-tx.Context().Done(); return nil }, baton.CodeHandlerTimeout},
+		"refused by the log": {func(tx *handlers.Tx) error {
 			for i := range 256 { // the stream has one of the session's timers
 				if err := tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil); err != nil {
 					return err
@@ -478,9 +478,9 @@ func TestFailedHookClosesItsStream(t *testing.T) {
 		}, baton.CodeTooMany},
 	} {
 		t.Run(name, func(t *testing.T) {
-			register := func(mux *server.Mux) {
-				mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
-				serveTalk(talkHooks{Message: func(tx *server.Tx, s *talkServer, m string) error {
+			register := func(mux *handlers.Mux) {
+				mux.OnAlarm(func(*handlers.Tx, string, []byte) error { return nil })
+				serveTalk(talkHooks{Message: func(tx *handlers.Tx, s *talkServer, m string) error {
 					if err := countAndEcho(tx, s, m); err != nil || m != "5" {
 						return err
 					}
@@ -504,7 +504,7 @@ func TestFailedHookClosesItsStream(t *testing.T) {
 }
 
 func TestRefusedStreamHasNoClose(t *testing.T) {
-	refuse := func(tx *server.Tx, s *talkServer, _ int) error {
+	refuse := func(tx *handlers.Tx, s *talkServer, _ int) error {
 		return errors.Join(baton.AppError("full", ""), s.Send("hello"), note(tx, "opened"))
 	}
 	run(t, serveTalk(talkHooks{Open: refuse}), func(t *testing.T, a *app) {
@@ -522,18 +522,18 @@ func TestRefusedStreamHasNoClose(t *testing.T) {
 }
 
 func TestMessageThatIsTakenLaterHoldsOnlyItsStream(t *testing.T) {
-	isReady := server.Key[bool]("ready")
-	wait := func(tx *server.Tx, s *talkServer, m string) error {
+	isReady := handlers.Key[bool]("ready")
+	wait := func(tx *handlers.Tx, s *talkServer, m string) error {
 		if err := countAndEcho(tx, s, m); err != nil {
 			return err
 		}
 		var waits bool
 		if ready, _ := isReady.Get(tx); s.Data(&waits) == nil && waits && !ready && m == "3" {
-			return fmt.Errorf("not ready: %w", server.ErrLater)
+			return fmt.Errorf("not ready: %w", handlers.ErrLater)
 		}
 		return nil
 	}
-	open := func(_ *server.Tx, s *talkServer, n int) error { return s.SetData(n == 1) }
+	open := func(_ *handlers.Tx, s *talkServer, n int) error { return s.SetData(n == 1) }
 	run(t, serveTalk(talkHooks{End: closeStream, Open: open, Message: wait}), func(t *testing.T, a *app) {
 		s := a.open("s")
 		waiting, other := openTalk(t, s, 1), openTalk(t, s, 0)
@@ -547,7 +547,7 @@ func TestMessageThatIsTakenLaterHoldsOnlyItsStream(t *testing.T) {
 			t.Fatalf("got %q, %v", m, err)
 		}
 		a.Move("s")
-		a.do(s, func(tx *server.Tx) error { return isReady.Set(tx, true) })
+		a.do(s, func(tx *handlers.Tx) error { return isReady.Set(tx, true) })
 		recvNumbers(t, waiting, 3, 10)
 		waiting.CloseSend()
 		wantEOF(t, waiting)
@@ -569,7 +569,7 @@ func TestPausedReaderBoundsItsTaskAndHarmsNobody(t *testing.T) {
 			recvNumbers(t, st, 0, 300)
 			wantEOF(t, st)
 		}
-		a.do(s, func(tx *server.Tx) error { return tx.Push([]byte("news")) })
+		a.do(s, func(tx *handlers.Tx) error { return tx.Push([]byte("news")) })
 		if n := len(s.Pushes()); n != 1 {
 			t.Errorf("%d pushes", n)
 		}
@@ -580,7 +580,7 @@ func TestPausedReaderBoundsItsTaskAndHarmsNobody(t *testing.T) {
 }
 
 func TestBothSidesSendFlatOut(t *testing.T) {
-	thrice := func(_ *server.Tx, s *talkServer, m string) error { return s.Send(m + strings.Repeat(" ", 2*len(m))) }
+	thrice := func(_ *handlers.Tx, s *talkServer, m string) error { return s.Send(m + strings.Repeat(" ", 2*len(m))) }
 	run(t, serveTalk(talkHooks{Message: thrice}), func(t *testing.T, a *app) {
 		st := openTalk(t, a.open("s"), 0)
 		var sender sync.WaitGroup
@@ -597,9 +597,9 @@ func TestBothSidesSendFlatOut(t *testing.T) {
 	})
 }
 
-func broadcast(m string) func(*server.Tx) error {
-	return func(tx *server.Tx) (err error) {
-		for _, s := range server.OpenStreams(tx, talk) {
+func broadcast(m string) func(*handlers.Tx) error {
+	return func(tx *handlers.Tx) (err error) {
+		for _, s := range handlers.OpenStreams(tx, talk) {
 			err = errors.Join(err, s.Send(m))
 		}
 		return err
@@ -633,7 +633,7 @@ func TestReaderThatFallsFarBehindIsClosed(t *testing.T) {
 		}
 		_, err := recvEnd(t, slow, 0)
 		wantCode(t, err, baton.CodeStreamTooSlow)
-		a.do(s, func(tx *server.Tx) error {
+		a.do(s, func(tx *handlers.Tx) error {
 			if lines, err := journal.Get(tx); len(lines) != 1 || !strings.HasPrefix(lines[0], "too_slow") {
 				return fmt.Errorf("the journal is %q, %v", lines, err)
 			}
@@ -660,7 +660,7 @@ func TestAbsentStreamsGiveWayAtTheLimit(t *testing.T) {
 func TestCloseHookIsRetriedAndKept(t *testing.T) {
 	var isFixed atomic.Bool
 	keys := map[string]bool{}
-	bill := func(tx *server.Tx, s *talkServer, end server.StreamEnd) error {
+	bill := func(tx *handlers.Tx, s *talkServer, end handlers.StreamEnd) error {
 		keys[tx.Fence().IdempotencyKey()] = true
 		if !isFixed.Load() {
 			return errors.New("the hook has a bug")
@@ -704,15 +704,15 @@ func TestSessionExpiresAfterItsStreams(t *testing.T) {
 }
 
 func TestTaskWhoseCheckpointDoesNotFitLeavesNoHole(t *testing.T) {
-	register := func(mux *server.Mux) {
-		speak := server.Task(mux, "speak", func(t *server.TaskCtx, id string) (none, error) {
+	register := func(mux *handlers.Mux) {
+		speak := handlers.Task(mux, "speak", func(t *handlers.TaskCtx, id string) (none, error) {
 			for n, size := range []int{0, 600 << 10, 0} {
-				_ = server.TaskStream(t, talk, id).Send(fmt.Sprint(n), strings.Repeat("x", size)) // it ignores errors
+				_ = handlers.TaskStream(t, talk, id).Send(fmt.Sprint(n), strings.Repeat("x", size)) // it ignores errors
 				time.Sleep(time.Second)
 			}
 			return none{}, nil
-		}, func(tx *server.Tx, _ none, err error) error { return server.OpenStreams(tx, talk)[0].Fail(err) })
-		serveTalk(talkHooks{Open: func(tx *server.Tx, s *talkServer, _ int) error {
+		}, func(tx *handlers.Tx, _ none, err error) error { return handlers.OpenStreams(tx, talk)[0].Fail(err) })
+		serveTalk(talkHooks{Open: func(tx *handlers.Tx, s *talkServer, _ int) error {
 			return errors.Join(tx.Put("ballast", make([]byte, 600<<10)), speak.Start(tx, s.ID()))
 		}})(mux)
 	}
@@ -727,9 +727,9 @@ func TestTaskWhoseCheckpointDoesNotFitLeavesNoHole(t *testing.T) {
 // allows far more than 200 a second.
 func TestSenderDoesNotWaitForRoundTrips(t *testing.T) {
 	var waiting atomic.Bool
-	hold := func(tx *server.Tx, s *talkServer, m string) error {
+	hold := func(tx *handlers.Tx, s *talkServer, m string) error {
 		if waiting.Load() {
-			return server.ErrLater
+			return handlers.ErrLater
 		}
 		return countAndEcho(tx, s, m)
 	}

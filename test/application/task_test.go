@@ -12,39 +12,39 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 )
 
 var counted = baton.TaskOutput[int]("count")
 
 // counter is an application with one task, whose result handler writes the journal.
 type counter struct {
-	task server.TypedTask[int]
+	task handlers.TypedTask[int]
 
 	mu   sync.Mutex
 	keys []string // the idempotency key of each attempt
 }
 
-func (c *counter) register(work func(*server.TaskCtx, int) (string, error), options ...server.TaskOption) func(*server.Mux) {
-	return func(mux *server.Mux) {
-		c.task = server.Task(mux, "count", func(t *server.TaskCtx, n int) (string, error) {
+func (c *counter) register(work func(*handlers.TaskCtx, int) (string, error), options ...handlers.TaskOption) func(*handlers.Mux) {
+	return func(mux *handlers.Mux) {
+		c.task = handlers.Task(mux, "count", func(t *handlers.TaskCtx, n int) (string, error) {
 			c.mu.Lock()
 			c.keys = append(c.keys, t.IdempotencyKey())
 			c.mu.Unlock()
 			return work(t, n)
-		}, func(tx *server.Tx, result string, err error) error {
+		}, func(tx *handlers.Tx, result string, err error) error {
 			return note(tx, "%s%s %v", tx.TaskKey(), result, baton.CodeOf(err))
 		}, options...)
 	}
 }
 
-func (c *counter) start(n int) func(*server.Tx) error {
-	return func(tx *server.Tx) error { return c.task.Start(tx, n) }
+func (c *counter) start(n int) func(*handlers.Tx) error {
+	return func(tx *handlers.Tx) error { return c.task.Start(tx, n) }
 }
 
 // count emits the numbers below n, one in a second, with a checkpoint after every third.
-func count(t *server.TaskCtx, n int) (string, error) {
+func count(t *handlers.TaskCtx, n int) (string, error) {
 	next := 0
 	_, err := t.Resume(&next)
 	for ; next < n && err == nil; next++ {
@@ -77,7 +77,7 @@ func TestTaskContinuesThroughMoves(t *testing.T) {
 		for range 4 {
 			a.Advance(1500 * time.Millisecond)
 			a.Move("s")
-			a.do(s, func(*server.Tx) error { return nil })
+			a.do(s, func(*handlers.Tx) error { return nil })
 		}
 		a.AwaitTasks("s")
 		a.wantJournal("s", "counted 10 ok")
@@ -94,10 +94,10 @@ func TestTaskResumesFromItsCheckpoint(t *testing.T) {
 		s := a.open("s")
 		a.do(s, c.start(8))
 		a.Advance(5500 * time.Millisecond)
-		a.do(s, func(tx *server.Tx) error {
+		a.do(s, func(tx *handlers.Tx) error {
 			var next int
 			p, err := c.task.Progress(tx, &next)
-			if err != nil || next != 3 || p != (server.TaskProgress{Running: true, Attempts: 1, Outputs: 3}) {
+			if err != nil || next != 3 || p != (handlers.TaskProgress{Running: true, Attempts: 1, Outputs: 3}) {
 				t.Errorf("progress %+v, checkpoint %d, %v", p, next, err)
 			}
 			return nil
@@ -122,7 +122,7 @@ func TestTaskWhoseRunnerIsLostAfterAMove(t *testing.T) {
 		for a.Owner("other") != a.Owner("s") {
 			a.Move(other.ID())
 		}
-		a.do(s, func(tx *server.Tx) error { return c.task.Start(tx, 3) })
+		a.do(s, func(tx *handlers.Tx) error { return c.task.Start(tx, 3) })
 		s.Leave()
 		a.Move("s")
 		a.CrashOwner("other")
@@ -136,7 +136,7 @@ func TestCancelledTaskHasNoEffect(t *testing.T) {
 	var c counter
 	var proceed chan none
 	errs := make([]error, 0, 2)
-	run(t, c.register(func(t *server.TaskCtx, n int) (string, error) {
+	run(t, c.register(func(t *handlers.TaskCtx, n int) (string, error) {
 		if n == 0 {
 			<-proceed
 			errs = append(errs, errors.Join(t.Emit(7), t.Checkpoint(7)), context.Cause(t))
@@ -147,7 +147,7 @@ func TestCancelledTaskHasNoEffect(t *testing.T) {
 		proceed = make(chan none)
 		s := a.open("s")
 		a.do(s, c.start(0))
-		a.do(s, func(tx *server.Tx) error {
+		a.do(s, func(tx *handlers.Tx) error {
 			if !c.task.Cancel(tx) || c.task.Cancel(tx) {
 				t.Error("Cancel does not report whether the task was running")
 			}
@@ -169,14 +169,14 @@ func TestCancelledTaskHasNoEffect(t *testing.T) {
 func TestCancellationEndsASilentTask(t *testing.T) {
 	var c counter
 	var cause error
-	run(t, c.register(func(t *server.TaskCtx, _ int) (string, error) {
+	run(t, c.register(func(t *handlers.TaskCtx, _ int) (string, error) {
 		<-t.Done()
 		cause = context.Cause(t)
 		return "", nil
 	}), func(t *testing.T, a *app) {
 		s := a.open("s")
 		a.do(s, c.start(0))
-		a.do(s, func(tx *server.Tx) error { return tx.Destroy() })
+		a.do(s, func(tx *handlers.Tx) error { return tx.Destroy() })
 		a.Advance(time.Second)
 		wantCode(t, cause, baton.CodeTaskSuperseded)
 	})
@@ -184,7 +184,7 @@ func TestCancellationEndsASilentTask(t *testing.T) {
 
 // The task returns nil when its context ends, as much Go code does.
 func TestTaskThatWasCutOffHasNotSucceeded(t *testing.T) {
-	work := func(t *server.TaskCtx, n int) (string, error) {
+	work := func(t *handlers.TaskCtx, n int) (string, error) {
 		result, err := count(t, n)
 		if t.Err() != nil {
 			return "cut off", nil
@@ -195,7 +195,7 @@ func TestTaskThatWasCutOffHasNotSucceeded(t *testing.T) {
 		"timeout": func(a *app, _ *counter, _ *batontest.Session) { a.Advance(3 * time.Second) },
 		"crash":   func(a *app, _ *counter, s *batontest.Session) { a.CrashOwner(s.ID()) },
 		"cancellation": func(a *app, c *counter, s *batontest.Session) {
-			a.do(s, func(tx *server.Tx) error {
+			a.do(s, func(tx *handlers.Tx) error {
 				c.task.Cancel(tx)
 				return c.task.Start(tx, 8)
 			})
@@ -207,7 +207,7 @@ func TestTaskThatWasCutOffHasNotSucceeded(t *testing.T) {
 			if name == "timeout" {
 				timeout = 6500 * time.Millisecond
 			}
-			run(t, c.register(work, server.TaskTimeout(timeout)), func(t *testing.T, a *app) {
+			run(t, c.register(work, handlers.TaskTimeout(timeout)), func(t *testing.T, a *app) {
 				s := a.open("s")
 				a.do(s, c.start(8))
 				a.Advance(4500 * time.Millisecond)
@@ -222,29 +222,29 @@ func TestTaskThatWasCutOffHasNotSucceeded(t *testing.T) {
 
 func TestTaskFailures(t *testing.T) {
 	for name, c := range map[string]struct {
-		work     func(*server.TaskCtx) (string, error)
+		work     func(*handlers.TaskCtx) (string, error)
 		attempts int
 		journal  string
 	}{
-		"error":     {func(*server.TaskCtx) (string, error) { return "", errors.New("no") }, 3, " handler_error"},
-		"permanent": {func(*server.TaskCtx) (string, error) { return "", server.Permanent(baton.AppError("no", "")) }, 1, " application_error"},
-		"panic":     {func(*server.TaskCtx) (string, error) { panic("on purpose") }, 3, " handler_panic"},
-		"timeout":   {func(t *server.TaskCtx) (string, error) { <-t.Done(); return "", t.Err() }, 3, " task_lost"},
-		"returns nil at its timeout": {func(t *server.TaskCtx) (string, error) {
+		"error":     {func(*handlers.TaskCtx) (string, error) { return "", errors.New("no") }, 3, " handler_error"},
+		"permanent": {func(*handlers.TaskCtx) (string, error) { return "", handlers.Permanent(baton.AppError("no", "")) }, 1, " application_error"},
+		"panic":     {func(*handlers.TaskCtx) (string, error) { panic("on purpose") }, 3, " handler_panic"},
+		"timeout":   {func(t *handlers.TaskCtx) (string, error) { <-t.Done(); return "", t.Err() }, 3, " task_lost"},
+		"returns nil at its timeout": {func(t *handlers.TaskCtx) (string, error) {
 			<-t.Done()
 			return "cut off", nil
 		}, 3, " task_lost"},
-		"returns nil at its deadline": {func(t *server.TaskCtx) (string, error) {
+		"returns nil at its deadline": {func(t *handlers.TaskCtx) (string, error) {
 			deadline, _ := t.Deadline()
 			time.Sleep(time.Until(deadline)) // as on a socket with that deadline: t may not have ended yet
 			return "cut off", nil
 		}, 3, " task_lost"},
-		"ignores its context": {func(*server.TaskCtx) (string, error) {
+		"ignores its context": {func(*handlers.TaskCtx) (string, error) {
 			time.Sleep(time.Hour)
 			return "late", nil
 		}, 3, " task_lost"},
-		"result too large": {func(*server.TaskCtx) (string, error) { return strings.Repeat("x", wire.StateBytesMax), nil }, 1, " value_too_large"},
-		"second attempt": {func(t *server.TaskCtx) (string, error) {
+		"result too large": {func(*handlers.TaskCtx) (string, error) { return strings.Repeat("x", wire.StateBytesMax), nil }, 1, " value_too_large"},
+		"second attempt": {func(t *handlers.TaskCtx) (string, error) {
 			if t.Attempt() == 1 {
 				return "", errors.New("not yet")
 			}
@@ -253,8 +253,8 @@ func TestTaskFailures(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var app1 counter
-			work := func(t *server.TaskCtx, _ int) (string, error) { return c.work(t) }
-			run(t, app1.register(work, server.TaskAttempts(3), server.TaskTimeout(time.Minute)), func(t *testing.T, a *app) {
+			work := func(t *handlers.TaskCtx, _ int) (string, error) { return c.work(t) }
+			run(t, app1.register(work, handlers.TaskAttempts(3), handlers.TaskTimeout(time.Minute)), func(t *testing.T, a *app) {
 				a.do(a.open("s"), app1.start(0))
 				a.Advance(2 * time.Hour)
 				a.wantJournal("s", c.journal)
@@ -269,32 +269,32 @@ func TestTaskFailures(t *testing.T) {
 func TestPermanentRefusalEndsATask(t *testing.T) {
 	tooLarge := strings.Repeat("x", wire.ValueBytesMax)
 	largest := tooLarge[len(`""`):]
-	emit := func(t *server.TaskCtx) error { return t.Emit(tooLarge) }
-	call := func(method string, payload []byte) func(*server.TaskCtx) error {
-		return func(t *server.TaskCtx) error {
+	emit := func(t *handlers.TaskCtx) error { return t.Emit(tooLarge) }
+	call := func(method string, payload []byte) func(*handlers.TaskCtx) error {
+		return func(t *handlers.TaskCtx) error {
 			_, err := t.Call(t, method, payload)
 			return err
 		}
 	}
-	refusedCall := func(code baton.Code) func(*server.TaskCtx) error {
-		return func(*server.TaskCtx) error { return &baton.Error{Code: code} }
+	refusedCall := func(code baton.Code) func(*handlers.TaskCtx) error {
+		return func(*handlers.TaskCtx) error { return &baton.Error{Code: code} }
 	}
 	for name, c := range map[string]struct {
-		work     func(*server.TaskCtx) error
+		work     func(*handlers.TaskCtx) error
 		attempts int
 		code     string
 	}{
 		"large output":     {emit, 1, "value_too_large"},
-		"largest output":   {func(t *server.TaskCtx) error { return t.Emit(largest) }, 1, "ok"},
-		"invalid output":   {func(t *server.TaskCtx) error { return t.Emit(func() {}) }, 1, "bad_payload"},
-		"large checkpoint": {func(t *server.TaskCtx) error { return t.Checkpoint(tooLarge) }, 1, "value_too_large"},
+		"largest output":   {func(t *handlers.TaskCtx) error { return t.Emit(largest) }, 1, "ok"},
+		"invalid output":   {func(t *handlers.TaskCtx) error { return t.Emit(func() {}) }, 1, "bad_payload"},
+		"large checkpoint": {func(t *handlers.TaskCtx) error { return t.Checkpoint(tooLarge) }, 1, "value_too_large"},
 		"full state":       {call("fill", []byte(largest)), 1, "state_too_large"},
-		"wrapped":          {func(t *server.TaskCtx) error { return fmt.Errorf("step 2: %w", emit(t)) }, 1, "value_too_large"},
-		"joined":           {func(t *server.TaskCtx) error { return errors.Join(baton.AppError("no", ""), emit(t)) }, 1, "application_error"},
+		"wrapped":          {func(t *handlers.TaskCtx) error { return fmt.Errorf("step 2: %w", emit(t)) }, 1, "value_too_large"},
+		"joined":           {func(t *handlers.TaskCtx) error { return errors.Join(baton.AppError("no", ""), emit(t)) }, 1, "application_error"},
 		"client's error":   {refusedCall(baton.CodeBadSessionID), 1, "bad_session_id"},
 
-		"only quoted":     {func(t *server.TaskCtx) error { return errors.New(emit(t).Error()) }, 3, "handler_error"},
-		"own code":        {func(*server.TaskCtx) error { return baton.AppError("bad_request", "") }, 3, "application_error"},
+		"only quoted":     {func(t *handlers.TaskCtx) error { return errors.New(emit(t).Error()) }, 3, "handler_error"},
+		"own code":        {func(*handlers.TaskCtx) error { return baton.AppError("bad_request", "") }, 3, "application_error"},
 		"unknown method":  {call("of the next version", nil), 3, "unknown_method"},
 		"unknown session": {refusedCall(baton.CodeUnknownSession), 3, "unknown_session"},
 		"full disk":       {refusedCall(baton.CodeBudgetExceeded), 3, "budget_exceeded"},
@@ -304,10 +304,10 @@ func TestPermanentRefusalEndsATask(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var app1 counter
-			work := func(t *server.TaskCtx, _ int) (string, error) { return "", c.work(t) }
-			register := func(mux *server.Mux) {
-				app1.register(work, server.TaskAttempts(3))(mux)
-				mux.Handle("fill", func(tx *server.Tx, value []byte) ([]byte, error) {
+			work := func(t *handlers.TaskCtx, _ int) (string, error) { return "", c.work(t) }
+			register := func(mux *handlers.Mux) {
+				app1.register(work, handlers.TaskAttempts(3))(mux)
+				mux.Handle("fill", func(tx *handlers.Tx, value []byte) ([]byte, error) {
 					return nil, errors.Join(tx.Put("a", value), tx.Put("b", value))
 				})
 			}
@@ -327,10 +327,10 @@ func TestTasksWithKeysRunTogether(t *testing.T) {
 	var c counter
 	run(t, c.register(count), func(t *testing.T, a *app) {
 		s := a.open("s")
-		wantCode(t, a.try(s, func(tx *server.Tx) error {
+		wantCode(t, a.try(s, func(tx *handlers.Tx) error {
 			return errors.Join(c.task.Start(tx, 1), errors.New("the handler fails"))
 		}), baton.CodeHandlerError)
-		a.do(s, func(tx *server.Tx) error {
+		a.do(s, func(tx *handlers.Tx) error {
 			return errors.Join(c.task.WithKey("a/ ").Start(tx, 2), c.task.WithKey("b ").Start(tx, 1))
 		})
 		a.Advance(2 * time.Second)
@@ -340,7 +340,7 @@ func TestTasksWithKeysRunTogether(t *testing.T) {
 
 func TestFastTaskLosesNoOutput(t *testing.T) {
 	var c counter
-	run(t, c.register(func(t *server.TaskCtx, n int) (_ string, err error) {
+	run(t, c.register(func(t *handlers.TaskCtx, n int) (_ string, err error) {
 		for i := 0; i < n && err == nil; i++ {
 			err = t.Emit(i)
 		}

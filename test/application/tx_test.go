@@ -7,25 +7,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/handler/handlertest"
 	"github.com/baton-cluster/baton/internal/worker/muxparts"
-	"github.com/baton-cluster/baton/server"
 )
 
 // A Mux's handlers, hooks and middleware need no worker and no log.
 func TestMuxRunsOnTablesInMemory(t *testing.T) {
-	mux := server.NewMux()
-	mux.Handle("order", func(tx *server.Tx, item []byte) ([]byte, error) {
+	mux := handlers.NewMux()
+	mux.Handle("order", func(tx *handlers.Tx, item []byte) ([]byte, error) {
 		return []byte("ordered"), cmp.Or(tx.Put("item", item), tx.SetAlarm("ship", time.Now().Add(time.Hour), item))
 	})
-	mux.Handle("crash", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	mux.Handle("crash", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		tx.Delete("item")
 		panic("on purpose")
 	})
-	mux.OnAlarm(func(tx *server.Tx, _ string, item []byte) error { return cmp.Or(tx.Push(item), tx.Destroy()) })
-	guard := &handler.Guard{Application: muxparts.Of(mux).App, Log: slog.New(slog.DiscardHandler)}
+	mux.OnAlarm(func(tx *handlers.Tx, _ string, item []byte) error { return cmp.Or(tx.Push(item), tx.Destroy()) })
+	guard := &handler.Guard{Application: muxparts.Of(mux, slog.Default()).App, Log: slog.New(slog.DiscardHandler)}
 	var s handlertest.Session
 
 	w, err := s.Invoke(guard, handler.Call{Method: "order", Payload: []byte("tea")})

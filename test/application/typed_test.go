@@ -9,13 +9,14 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
 func TestBadPayloadRunsNoHandler(t *testing.T) {
 	double, runs := baton.Method[int, int]("double"), 0
-	run(t, func(mux *server.Mux) {
-		server.Handle(mux, double, func(_ *server.Tx, n int) (int, error) { runs++; return 2 * n, nil })
+	run(t, func(mux *handlers.Mux) {
+		handlers.Handle(mux, double, func(_ *handlers.Tx, n int) (int, error) { runs++; return 2 * n, nil })
 	}, func(t *testing.T, a *app) {
 		s := a.open("s")
 		for _, payload := range []string{"", `"1"`, "1 2", "{"} {
@@ -27,10 +28,10 @@ func TestBadPayloadRunsNoHandler(t *testing.T) {
 		}
 		_, err := baton.Method[int, string]("double").Call(t.Context(), s, 1)
 		wantCode(t, err, baton.CodeBadPayload)
-		wantCode(t, a.try(s, func(tx *server.Tx) error {
-			_, err := server.Key[int]("k").Get(tx)
+		wantCode(t, a.try(s, func(tx *handlers.Tx) error {
+			_, err := handlers.Key[int]("k").Get(tx)
 			if err = errors.Join(err, tx.Put("k", []byte("text"))); err == nil {
-				_, err = server.Key[int]("k").Get(tx)
+				_, err = handlers.Key[int]("k").Get(tx)
 			}
 			return err
 		}), baton.CodeBadPayload)
@@ -40,9 +41,9 @@ func TestBadPayloadRunsNoHandler(t *testing.T) {
 func TestProtobufCodec(t *testing.T) {
 	type text = *wrapperspb.StringValue
 	swap := baton.Method[text, text]("swap").WithCodec(baton.Protobuf)
-	key, pushes := server.Key[text]("k").WithCodec(baton.Protobuf), baton.Topic[text]("texts").WithCodec(baton.Protobuf)
-	run(t, func(mux *server.Mux) {
-		server.Handle(mux, swap, func(tx *server.Tx, v text) (text, error) {
+	key, pushes := handlers.Key[text]("k").WithCodec(baton.Protobuf), baton.Topic[text]("texts").WithCodec(baton.Protobuf)
+	run(t, func(mux *handlers.Mux) {
+		handlers.Handle(mux, swap, func(tx *handlers.Tx, v text) (text, error) {
 			old, err := key.Get(tx)
 			return old, errors.Join(err, key.Set(tx, v), pushes.Push(tx, v), baton.Topic[int]("text").Push(tx, 1))
 		})
@@ -59,11 +60,11 @@ func TestProtobufCodec(t *testing.T) {
 // A handler that outlasts the time limit changes nothing, even if it then succeeds.
 func TestHandlerTimeLimit(t *testing.T) {
 	stuck := baton.Method[none, none]("stuck")
-	run(t, func(mux *server.Mux) {
-		server.HandleRead(mux, stuck, func(v *server.View, _ none) (none, error) { <-v.Context().Done(); return none{}, nil })
+	run(t, func(mux *handlers.Mux) {
+		handlers.HandleRead(mux, stuck, func(v *handlers.View, _ none) (none, error) { <-v.Context().Done(); return none{}, nil })
 	}, func(t *testing.T, a *app) {
 		s := a.open("s")
-		wantCode(t, a.try(s, func(tx *server.Tx) error {
+		wantCode(t, a.try(s, func(tx *handlers.Tx) error {
 			time.Sleep(server.HandlerTimeoutDefault + time.Second)
 			return note(tx, "late")
 		}), baton.CodeHandlerTimeout)

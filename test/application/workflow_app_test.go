@@ -13,7 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 const day = 24 * time.Hour
@@ -21,13 +21,13 @@ const day = 24 * time.Hour
 var flowOutput = baton.TaskOutput[string]("flow")
 
 // code is the function of a workflow, or a part of it. It returns a text that shows what the task has seen.
-type code func(*server.TaskCtx) (string, error)
+type code func(*handlers.TaskCtx) (string, error)
 
 // workflow is an application with one task in the session "s". Each test deploys the task's code.
 type workflow struct {
 	*app
 	s    *batontest.Session
-	task server.TypedTask[none]
+	task handlers.TypedTask[none]
 	// bugs fails the result handler or the failure hook.
 	bugs deploy
 
@@ -36,20 +36,20 @@ type workflow struct {
 	effects []string          // the name of each step whose function has run, in order
 	keys    map[string]string // the idempotency key of each step
 	failure error             // the last error that the result handler has got
-	onDone  func(*server.Tx) error
+	onDone  func(*handlers.Tx) error
 }
 
 // runWorkflow runs a test of a workflow. The result handler notes the task's result, or the code of its error.
-func runWorkflow(t *testing.T, test func(*testing.T, *workflow), options ...server.TaskOption) {
-	runWorkflowWith(t, func(*server.Mux) {}, test, options...)
+func runWorkflow(t *testing.T, test func(*testing.T, *workflow), options ...handlers.TaskOption) {
+	runWorkflowWith(t, func(*handlers.Mux) {}, test, options...)
 }
 
 // runWorkflowWith is runWorkflow with the further handlers that register adds.
-func runWorkflowWith(t *testing.T, register func(*server.Mux), test func(*testing.T, *workflow), options ...server.TaskOption) {
+func runWorkflowWith(t *testing.T, register func(*handlers.Mux), test func(*testing.T, *workflow), options ...handlers.TaskOption) {
 	f := &workflow{keys: map[string]string{}}
-	run(t, func(mux *server.Mux) {
+	run(t, func(mux *handlers.Mux) {
 		mux.Use(f.bugs.middleware)
-		f.task = server.Task(mux, "flow", f.runCode, f.applyResult, options...)
+		f.task = handlers.Task(mux, "flow", f.runCode, f.applyResult, options...)
 		register(mux)
 	}, func(t *testing.T, a *app) {
 		f.app = a
@@ -58,14 +58,14 @@ func runWorkflowWith(t *testing.T, register func(*server.Mux), test func(*testin
 	})
 }
 
-func (f *workflow) runCode(t *server.TaskCtx, _ none) (string, error) {
+func (f *workflow) runCode(t *handlers.TaskCtx, _ none) (string, error) {
 	f.mu.Lock()
 	c := f.code
 	f.mu.Unlock()
 	return c(t)
 }
 
-func (f *workflow) applyResult(tx *server.Tx, result string, err error) error {
+func (f *workflow) applyResult(tx *handlers.Tx, result string, err error) error {
 	f.mu.Lock()
 	f.failure = err
 	onDone := f.onDone
@@ -90,11 +90,11 @@ func (f *workflow) deploy(parts ...code) {
 func (f *workflow) start(parts ...code) {
 	f.t.Helper()
 	f.deploy(parts...)
-	f.do(f.s, func(tx *server.Tx) error { return f.task.Start(tx, none{}) })
+	f.do(f.s, func(tx *handlers.Tx) error { return f.task.Start(tx, none{}) })
 }
 
 func (f *workflow) tryResolve(name string, value any) error {
-	return f.try(f.s, func(tx *server.Tx) error { return f.task.Resolve(tx, name, value) })
+	return f.try(f.s, func(tx *handlers.Tx) error { return f.task.Resolve(tx, name, value) })
 }
 
 func (f *workflow) resolve(name string, value any) {
@@ -125,8 +125,8 @@ func (f *workflow) wantEffects(want ...string) {
 // wantSteps checks the names in the task's journal, which are sorted.
 func (f *workflow) wantSteps(want ...string) {
 	f.t.Helper()
-	var steps map[string]server.StepOutcome
-	f.do(f.s, func(tx *server.Tx) (err error) {
+	var steps map[string]handlers.StepOutcome
+	f.do(f.s, func(tx *handlers.Tx) (err error) {
 		steps, err = f.task.Steps(tx)
 		return err
 	})
@@ -149,7 +149,7 @@ func (f *workflow) noteEffect(name, key string) {
 }
 
 // stepFunc returns the function of a step, which records its run and then calls body.
-func (f *workflow) stepFunc(t *server.TaskCtx, name string, body code) func(context.Context, string) (string, error) {
+func (f *workflow) stepFunc(t *handlers.TaskCtx, name string, body code) func(context.Context, string) (string, error) {
 	return func(_ context.Context, key string) (string, error) {
 		f.noteEffect(name, key)
 		return body(t)
@@ -160,33 +160,33 @@ func (f *workflow) stepFunc(t *server.TaskCtx, name string, body code) func(cont
 func (f *workflow) step(name string) code { return f.stepWith(name, returns(name)) }
 
 func (f *workflow) stepWith(name string, body code) code {
-	return func(t *server.TaskCtx) (string, error) { return server.Step(t, name, f.stepFunc(t, name, body)) }
+	return func(t *handlers.TaskCtx) (string, error) { return handlers.Step(t, name, f.stepFunc(t, name, body)) }
 }
 
 // group returns a group of two steps with the names "left" and "right".
 func (f *workflow) group(left, right code) code {
-	return func(t *server.TaskCtx) (string, error) {
+	return func(t *handlers.TaskCtx) (string, error) {
 		var l, r string
-		err := server.All(t,
-			server.GroupStep("left", f.stepFunc(t, "left", left), &l),
-			server.GroupStep("right", f.stepFunc(t, "right", right), &r))
+		err := handlers.All(t,
+			handlers.GroupStep("left", f.stepFunc(t, "left", left), &l),
+			handlers.GroupStep("right", f.stepFunc(t, "right", right), &r))
 		return l + "+" + r, err
 	}
 }
 
 // commit returns a commit that runs the handler, and whose result is its name.
-func (f *workflow) commit(name string, handler func(*server.Tx) error) code {
+func (f *workflow) commit(name string, handler func(*handlers.Tx) error) code {
 	action := f.action(handler)
-	return func(t *server.TaskCtx) (string, error) {
-		_, err := server.Commit(t, name, runAction, action)
+	return func(t *handlers.TaskCtx) (string, error) {
+		_, err := handlers.Commit(t, name, runAction, action)
 		return name, err
 	}
 }
 
 // wait returns a wait of one day, whose result is its value or "timeout".
 func wait(name string) code {
-	return func(t *server.TaskCtx) (string, error) {
-		value, ok, err := server.WaitFor[string](t, name, day)
+	return func(t *handlers.TaskCtx) (string, error) {
+		value, ok, err := handlers.WaitFor[string](t, name, day)
 		if !ok {
 			value = "timeout"
 		}
@@ -196,7 +196,7 @@ func wait(name string) code {
 
 // sequence runs the parts until one fails, and joins their results.
 func sequence(parts ...code) code {
-	return func(t *server.TaskCtx) (string, error) {
+	return func(t *handlers.TaskCtx) (string, error) {
 		var results []string
 		for _, part := range parts {
 			result, err := part(t)
@@ -211,7 +211,7 @@ func sequence(parts ...code) code {
 
 // together runs two parts in two goroutines.
 func together(a, b code) code {
-	return func(t *server.TaskCtx) (string, error) {
+	return func(t *handlers.TaskCtx) (string, error) {
 		var errA, errB error
 		var running sync.WaitGroup
 		running.Go(func() { _, errA = a(t) })
@@ -223,7 +223,7 @@ func together(a, b code) code {
 
 // caught runs a part, and turns its error into the error's code.
 func caught(part code) code {
-	return func(t *server.TaskCtx) (string, error) {
+	return func(t *handlers.TaskCtx) (string, error) {
 		result, err := part(t)
 		if err != nil {
 			result = fmt.Sprint(baton.CodeOf(err))
@@ -233,16 +233,16 @@ func caught(part code) code {
 }
 
 func returns(result string) code {
-	return func(*server.TaskCtx) (string, error) { return result, nil }
+	return func(*handlers.TaskCtx) (string, error) { return result, nil }
 }
 
 func fails(err error) code {
-	return func(*server.TaskCtx) (string, error) { return "", err }
+	return func(*handlers.TaskCtx) (string, error) { return "", err }
 }
 
 // failsUntil fails in the attempts before the given one, and then returns that attempt's number.
 func failsUntil(attempt int) code {
-	return func(t *server.TaskCtx) (string, error) {
+	return func(t *handlers.TaskCtx) (string, error) {
 		if t.Attempt() < attempt {
 			return "", errors.New("not yet")
 		}
@@ -252,7 +252,7 @@ func failsUntil(attempt int) code {
 
 // takes returns after a time, or when the attempt ends.
 func takes(d time.Duration) code {
-	return func(t *server.TaskCtx) (string, error) {
+	return func(t *handlers.TaskCtx) (string, error) {
 		select {
 		case <-time.After(d):
 			return "", nil
@@ -263,15 +263,15 @@ func takes(d time.Duration) code {
 }
 
 func emits(value string) code {
-	return func(t *server.TaskCtx) (string, error) { return "", t.Emit(value) }
+	return func(t *handlers.TaskCtx) (string, error) { return "", t.Emit(value) }
 }
 
-func reads(t *server.TaskCtx) (string, error) {
+func reads(t *handlers.TaskCtx) (string, error) {
 	_, err := journal.Get(t)
 	return "", err
 }
 
 // notes returns a handler that notes a line.
-func notes(line string) func(*server.Tx) error {
-	return func(tx *server.Tx) error { return note(tx, "%s", line) }
+func notes(line string) func(*handlers.Tx) error {
+	return func(tx *handlers.Tx) error { return note(tx, "%s", line) }
 }

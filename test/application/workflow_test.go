@@ -12,8 +12,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 )
 
 // The tests of workflows that need the log, such as those of quotas, are in package batontest.
@@ -27,7 +27,7 @@ func TestWorkflowTellsEarlySecondAndLateAnswersTheTruth(t *testing.T) {
 		f.resolve("slow", "a handler cannot resolve a step")
 		f.Advance(day + time.Hour)
 		wantCode(t, f.tryResolve("late", "too late"), baton.CodeWaitEnded)
-		wantCode(t, f.try(f.s, func(tx *server.Tx) error {
+		wantCode(t, f.try(f.s, func(tx *handlers.Tx) error {
 			return errors.Join(f.task.Resolve(tx, "timely", "rolled back"), errors.New("the handler fails"))
 		}), baton.CodeHandlerError)
 		f.resolve("timely", "second")
@@ -61,11 +61,11 @@ func TestWorkflowMisuseFailsInTheFirstRun(t *testing.T) {
 	}{
 		"two steps in two goroutines": {func(f *workflow) code {
 			return together(f.stepWith("a", slow), f.stepWith("b", slow))
-		}, "server.All("},
-		"two waits in two goroutines": {func(*workflow) code { return together(wait("a"), wait("b")) }, "server.WaitFor["},
+		}, "handlers.All("},
+		"two waits in two goroutines": {func(*workflow) code { return together(wait("a"), wait("b")) }, "handlers.WaitFor["},
 		"a wait races a step": {func(f *workflow) code {
 			return together(f.stepWith("a", takes(time.Minute)), sequence(slow, wait("b")))
-		}, "server.WaitFor["},
+		}, "handlers.WaitFor["},
 		"nested steps":     {func(f *workflow) code { return f.stepWith("a", caught(f.step("b"))) }, "cannot be nested"},
 		"a wait in a step": {func(f *workflow) code { return f.stepWith("a", wait("b")) }, "outside any step"},
 		"a repeated name":  {func(f *workflow) code { return sequence(f.step("a"), wait("a")) }, `"a-2"`},
@@ -74,7 +74,7 @@ func TestWorkflowMisuseFailsInTheFirstRun(t *testing.T) {
 		"a group emits":    {func(f *workflow) code { return f.group(emits("x"), reads) }, "a step of a group emits"},
 		"an empty name":    {func(f *workflow) code { return f.step("") }, "invalid name"},
 		"an unfinished step": {func(f *workflow) code {
-			return func(t *server.TaskCtx) (string, error) {
+			return func(t *handlers.TaskCtx) (string, error) {
 				go f.stepWith("a", takes(time.Minute))(t)
 				return slow(t)
 			}
@@ -94,7 +94,7 @@ func TestWorkflowMisuseFailsInTheFirstRun(t *testing.T) {
 }
 
 func countsRuns(runs *atomic.Int64) code {
-	return func(*server.TaskCtx) (string, error) {
+	return func(*handlers.TaskCtx) (string, error) {
 		runs.Add(1)
 		return "", nil
 	}
@@ -129,7 +129,7 @@ func TestWorkflowSeesTheSameErrorAfterADeploy(t *testing.T) {
 		runWorkflow(t, func(t *testing.T, f *workflow) {
 			var seen []string
 			observe := func(step code) code {
-				return func(task *server.TaskCtx) (string, error) {
+				return func(task *handlers.TaskCtx) (string, error) {
 					_, err := step(task)
 					if task.Err() == nil {
 						seen = append(seen, fmt.Sprintf("%T %v %v %v", err, baton.CodeOf(err), err, errors.Is(err, context.Canceled)))
@@ -146,29 +146,29 @@ func TestWorkflowSeesTheSameErrorAfterADeploy(t *testing.T) {
 			if len(seen) != 2 || seen[0] != seen[1] || !strings.Contains(seen[0], want) {
 				t.Errorf("the task has seen %q, want %s twice", seen, want)
 			}
-		}, server.TaskAttempts(3))
+		}, handlers.TaskAttempts(3))
 	}
 }
 
 func TestWorkflowStoresAResultOrFailsItsStepOnce(t *testing.T) {
 	largest := strings.Repeat("x", wire.ValueBytesMax-len(`""`))
 	size := func(part code) code {
-		return func(t *server.TaskCtx) (string, error) {
+		return func(t *handlers.TaskCtx) (string, error) {
 			result, err := part(t)
 			return fmt.Sprint(len(result) == len(largest)), err
 		}
 	}
 	type receipt struct{ Public, private string }
 	runWorkflow(t, func(t *testing.T, f *workflow) {
-		invalid := func(task *server.TaskCtx) (string, error) {
-			_, err := server.Step(task, "invalid", func(_ context.Context, key string) (func(), error) {
+		invalid := func(task *handlers.TaskCtx) (string, error) {
+			_, err := handlers.Step(task, "invalid", func(_ context.Context, key string) (func(), error) {
 				f.noteEffect("invalid", key)
 				return func() {}, nil
 			})
 			return "", err
 		}
-		lossy := func(task *server.TaskCtx) (string, error) {
-			r, err := server.Step(task, "lossy", func(context.Context, string) (receipt, error) { return receipt{"a", "b"}, nil })
+		lossy := func(task *handlers.TaskCtx) (string, error) {
+			r, err := handlers.Step(task, "lossy", func(context.Context, string) (receipt, error) { return receipt{"a", "b"}, nil })
 			if r.private != "" {
 				t.Error("the task has got more than was committed")
 			}
@@ -176,7 +176,7 @@ func TestWorkflowStoresAResultOrFailsItsStepOnce(t *testing.T) {
 		}
 		f.start(caught(invalid), caught(f.stepWith("too large", returns(largest+"x"))), lossy,
 			size(f.stepWith("large", returns(largest))), size(f.stepWith("large too", returns(largest))), size(wait("gate")))
-		wantCode(t, f.try(f.s, func(tx *server.Tx) error { return f.task.Resolve(tx, "gate", largest+"x") }), baton.CodeValueTooLarge)
+		wantCode(t, f.try(f.s, func(tx *handlers.Tx) error { return f.task.Resolve(tx, "gate", largest+"x") }), baton.CodeValueTooLarge)
 		f.Move("s")
 		f.resolve("gate", largest)
 		f.wantResults("bad_payload value_too_large a true true true")
@@ -186,7 +186,7 @@ func TestWorkflowStoresAResultOrFailsItsStepOnce(t *testing.T) {
 
 func TestWorkflowThatCatchesAWaitRunsNoStep(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
-		f.start(func(task *server.TaskCtx) (string, error) {
+		f.start(func(task *handlers.TaskCtx) (string, error) {
 			value, err := wait("gate")(task)
 			if err != nil {
 				return sequence(caught(f.step("refund")), caught(f.commit("undo", notes("undone"))), caught(emits("x")))(task)
@@ -204,8 +204,8 @@ func TestWorkflowThatCatchesAWaitRunsNoStep(t *testing.T) {
 }
 
 func TestWorkflowIsHeldByChangedCodeUntilARollback(t *testing.T) {
-	asNumber := func(t *server.TaskCtx) (string, error) {
-		_, err := server.Step(t, "charge", func(context.Context, string) (int, error) { return 1, nil })
+	asNumber := func(t *handlers.TaskCtx) (string, error) {
+		_, err := handlers.Step(t, "charge", func(context.Context, string) (int, error) { return 1, nil })
 		return "", err
 	}
 	for name, changed := range map[string]func(*workflow) code{
@@ -214,7 +214,7 @@ func TestWorkflowIsHeldByChangedCodeUntilARollback(t *testing.T) {
 		"an inserted step": func(f *workflow) code { return sequence(f.step("charge"), f.step("check"), wait("gate")) },
 		"a removed step":   func(f *workflow) code { return sequence(wait("gate"), f.step("ship")) },
 		"an early return":  func(f *workflow) code { return f.step("charge") },
-		"an error":         func(*workflow) code { return fails(server.Permanent(errors.New("a bug"))) },
+		"an error":         func(*workflow) code { return fails(handlers.Permanent(errors.New("a bug"))) },
 		"a loose output":   func(f *workflow) code { return sequence(emits("x"), f.step("charge"), wait("gate")) },
 		"another type":     func(f *workflow) code { return sequence(caught(asNumber), wait("gate"), f.step("ship")) },
 	} {
@@ -228,14 +228,14 @@ func TestWorkflowIsHeldByChangedCodeUntilARollback(t *testing.T) {
 				f.wantResults()
 				f.wantKept("s", 1)
 				f.wantEffects("charge")
-				wantCode(t, f.try(f.s, func(tx *server.Tx) error { return f.task.Start(tx, none{}) }), baton.CodeTaskRunning)
+				wantCode(t, f.try(f.s, func(tx *handlers.Tx) error { return f.task.Start(tx, none{}) }), baton.CodeTaskRunning)
 
 				f.deploy(original)
 				f.Advance(5 * time.Minute)
 				f.wantResults("charge go ship")
 				f.wantKept("s", 0)
 				f.wantEffects("charge", "ship")
-			}, server.TaskAttempts(1))
+			}, handlers.TaskAttempts(1))
 		})
 	}
 }
@@ -275,7 +275,7 @@ func TestWorkflowIsHeldIfAPendingStepIsRenamed(t *testing.T) {
 		if got := batontest.Emitted(f.s, flowOutput, ""); discards != 1 || len(got) != 1 {
 			t.Errorf("the client has %q after %d discards, want only that of the failed attempt", got, discards)
 		}
-	}, server.TaskAttempts(2))
+	}, handlers.TaskAttempts(2))
 }
 
 func TestWorkflowRunsOldAndNewCodeInTurn(t *testing.T) {
@@ -318,8 +318,8 @@ func TestWorkflowOutputsArriveOnceAcrossWaits(t *testing.T) {
 
 func TestWorkflowThatIsStartedAgainHasAFreshJournal(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
-		restart := func(value string) func(*server.Tx) error {
-			return func(tx *server.Tx) error {
+		restart := func(value string) func(*handlers.Tx) error {
+			return func(tx *handlers.Tx) error {
 				f.task.Cancel(tx)
 				clear(f.keys) // the new task has other keys
 				return errors.Join(f.task.Start(tx, none{}), f.task.Resolve(tx, "early", value))
@@ -343,8 +343,8 @@ func TestWorkflowThatIsStartedAgainHasAFreshJournal(t *testing.T) {
 
 // The route by which an operator discards the task is in TestDiscardedWorkflowLeavesNoJournal of package batontest.
 func TestWorkflowLeavesNoJournal(t *testing.T) {
-	hook := func(mux *server.Mux) {
-		mux.OnAlarmFailure(func(*server.Tx, string, []byte, error) error { return nil })
+	hook := func(mux *handlers.Mux) {
+		mux.OnAlarmFailure(func(*handlers.Tx, string, []byte, error) error { return nil })
 	}
 	for name, end := range map[string]func(*workflow){
 		"result": func(f *workflow) { f.resolve("gate", "go") },
@@ -353,18 +353,18 @@ func TestWorkflowLeavesNoJournal(t *testing.T) {
 			f.resolve("gate", "go")
 		},
 		"cancellation": func(f *workflow) {
-			f.do(f.s, func(tx *server.Tx) error {
+			f.do(f.s, func(tx *handlers.Tx) error {
 				f.task.Cancel(tx)
 				return nil
 			})
 		},
 		"failure hook": func(f *workflow) {
-			f.bugs.breakKinds(server.KindTaskResult)
+			f.bugs.breakKinds(handlers.KindTaskResult)
 			f.resolve("gate", "go")
 			f.wantSteps("a", "gate") // for the next run of the result handler
 		},
 		"retry of a kept result": func(f *workflow) {
-			f.bugs.breakKinds(server.KindTaskResult, server.KindAlarmFailure)
+			f.bugs.breakKinds(handlers.KindTaskResult, handlers.KindAlarmFailure)
 			f.resolve("gate", "go")
 			f.AwaitTasks("s")
 			f.wantSteps("a", "gate")
@@ -387,16 +387,16 @@ func TestWorkflowLeavesNoJournal(t *testing.T) {
 
 func TestWorkflowIsCancelledAtOnceAndShowsItsOutcomes(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
-		noteOutcomes := func(tx *server.Tx) error {
+		noteOutcomes := func(tx *handlers.Tx) error {
 			steps, err := f.task.Steps(tx)
 			a, b, c := steps["a"], steps["b"], steps["c"]
 			return errors.Join(err, note(tx, "%v %s, %v %v, %v %v", a.OK, a.Result, b.OK, baton.CodeOf(b.Err), c.TimedOut, c.Pending))
 		}
-		f.start(f.step("a"), caught(f.stepWith("b", fails(server.Permanent(errors.New("no"))))), wait("c"),
+		f.start(f.step("a"), caught(f.stepWith("b", fails(handlers.Permanent(errors.New("no"))))), wait("c"),
 			f.stepWith("slow", takes(time.Minute)), f.step("last"))
 		f.do(f.s, noteOutcomes)
 		f.Advance(day)
-		f.do(f.s, func(tx *server.Tx) error {
+		f.do(f.s, func(tx *handlers.Tx) error {
 			f.task.Cancel(tx)
 			return noteOutcomes(tx)
 		})
@@ -437,9 +437,9 @@ func TestWorkflowSurvivesMovesAndCrashes(t *testing.T) {
 func TestWorkflowRunsThirtyDays(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
 		began := time.Now()
-		f.start(func(task *server.TaskCtx) (string, error) {
+		f.start(func(task *handlers.TaskCtx) (string, error) {
 			for i := range 30 {
-				if err := server.Sleep(task, fmt.Sprint("day ", i), day); err != nil {
+				if err := handlers.Sleep(task, fmt.Sprint("day ", i), day); err != nil {
 					return "", err
 				}
 				if _, err := f.step(fmt.Sprint("mail ", i))(task); err != nil {
@@ -468,7 +468,7 @@ func TestWorkflowCountsTheAttemptsOfEachStepAcrossACrash(t *testing.T) {
 		f.CrashOwner("s")
 		f.wantResults("application_error")
 		f.wantEffects("a", "a", "a", "b", "b", "b")
-	}, server.TaskAttempts(3))
+	}, handlers.TaskAttempts(3))
 }
 
 func TestWorkflowOutlastsTheTimeLimit(t *testing.T) {
@@ -476,7 +476,7 @@ func TestWorkflowOutlastsTheTimeLimit(t *testing.T) {
 		slow := takes(50 * time.Second)
 		f.start(f.stepWith("a", slow), f.group(slow, slow), f.commit("b", notes("b")), f.stepWith("c", slow), slow)
 		f.wantResults("b", "+ b")
-	}, server.TaskAttempts(1), server.TaskTimeout(time.Minute))
+	}, handlers.TaskAttempts(1), handlers.TaskTimeout(time.Minute))
 }
 
 func TestWorkflowGetsTheTimeoutOfAStep(t *testing.T) {
@@ -485,7 +485,7 @@ func TestWorkflowGetsTheTimeoutOfAStep(t *testing.T) {
 		f.start(caught(f.stepWith("a", caught(hang))), caught(f.group(returns("x"), hang)), f.stepWith("refund", failsUntil(1)))
 		f.wantResults("task_lost task_lost 1")
 		f.wantEffects("a", "a", "left", "right", "right", "refund")
-	}, server.TaskAttempts(2), server.TaskTimeout(time.Minute))
+	}, handlers.TaskAttempts(2), handlers.TaskTimeout(time.Minute))
 }
 
 func TestWorkflowEndsWhenItsJournalIsFull(t *testing.T) {
@@ -496,9 +496,9 @@ func TestWorkflowEndsWhenItsJournalIsFull(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runWorkflow(t, func(t *testing.T, f *workflow) {
 				var runs int
-				f.start(func(task *server.TaskCtx) (string, error) {
+				f.start(func(task *handlers.TaskCtx) (string, error) {
 					for i := 0; task.Err() == nil; i++ {
-						_, _ = server.Step(task, fmt.Sprint(i), func(context.Context, string) (string, error) {
+						_, _ = handlers.Step(task, fmt.Sprint(i), func(context.Context, string) (string, error) {
 							runs++
 							return strings.Repeat("x", c.resultBytes), nil
 						})
@@ -518,7 +518,7 @@ func TestWorkflowEndsWhenItsJournalIsFull(t *testing.T) {
 func TestWorkflowCheckpointEndsWithItsStep(t *testing.T) {
 	// resumes returns the checkpoint that the attempt has found, and saves another.
 	resumes := func(next string) code {
-		return func(t *server.TaskCtx) (string, error) {
+		return func(t *handlers.TaskCtx) (string, error) {
 			found := "nothing"
 			_, err := t.Resume(&found)
 			return found, errors.Join(err, t.Checkpoint(next))
@@ -540,14 +540,14 @@ func TestWorkflowCheckpointEndsWithItsStep(t *testing.T) {
 func TestWorkflowCommitTakesEffectOnce(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
 		var flakyRuns, refusedRuns int
-		flaky := func(tx *server.Tx) error {
+		flaky := func(tx *handlers.Tx) error {
 			flakyRuns++
 			if flakyRuns == 1 {
 				return errors.Join(note(tx, "rolled back"), errors.New("not yet"))
 			}
 			return errors.Join(note(tx, "paid"), f.task.Resolve(tx, "own", "resolved"))
 		}
-		refused := func(tx *server.Tx) error {
+		refused := func(tx *handlers.Tx) error {
 			refusedRuns++
 			return errors.Join(note(tx, "rolled back"), baton.AppError("sold_out", ""))
 		}
@@ -563,7 +563,7 @@ func TestWorkflowCommitTakesEffectOnce(t *testing.T) {
 func TestWorkflowStopsAtACommitThatEndsIt(t *testing.T) {
 	t.Run("cancellation", func(t *testing.T) {
 		runWorkflow(t, func(t *testing.T, f *workflow) {
-			cancel := func(tx *server.Tx) error { return note(tx, "cancelled %v", f.task.Cancel(tx)) }
+			cancel := func(tx *handlers.Tx) error { return note(tx, "cancelled %v", f.task.Cancel(tx)) }
 			f.start(f.step("a"), caught(f.commit("end", cancel)), f.step("b"))
 			f.wantResults("cancelled true")
 			f.wantEffects("a")
@@ -572,7 +572,7 @@ func TestWorkflowStopsAtACommitThatEndsIt(t *testing.T) {
 	})
 	t.Run("close", func(t *testing.T) {
 		runWorkflow(t, func(t *testing.T, f *workflow) {
-			f.start(f.step("a"), caught(f.commit("end", (*server.Tx).Destroy)), f.step("b"))
+			f.start(f.step("a"), caught(f.commit("end", (*handlers.Tx).Destroy)), f.step("b"))
 			f.Advance(time.Hour)
 			f.wantEffects("a")
 			if f.Owner("s") != "" {
@@ -594,13 +594,13 @@ func (textCodec) Unmarshal(data []byte, v any) error {
 
 func TestWorkflowCommitKeepsAReplyThatIsNotJSON(t *testing.T) {
 	echo := baton.Method[string, string]("echo").WithCodec(textCodec{})
-	register := func(mux *server.Mux) {
-		server.HandleInternal(mux, echo, func(_ *server.Tx, text string) (string, error) { return text, nil })
+	register := func(mux *handlers.Mux) {
+		handlers.HandleInternal(mux, echo, func(_ *handlers.Tx, text string) (string, error) { return text, nil })
 	}
 	runWorkflowWith(t, register, func(t *testing.T, f *workflow) {
-		f.start(func(task *server.TaskCtx) (string, error) {
+		f.start(func(task *handlers.TaskCtx) (string, error) {
 			for i, text := range []string{"", "text", "\x00\xff", "null", " 1\n", "[1,\n 2]", `"<é>"`, "\"\xff\""} {
-				if got, err := server.Commit(task, fmt.Sprint(i), echo, text); got != text || err != nil {
+				if got, err := handlers.Commit(task, fmt.Sprint(i), echo, text); got != text || err != nil {
 					t.Errorf("got %q, %v; want %q", got, err, text)
 				}
 			}
@@ -627,13 +627,13 @@ func TestWorkflowRecordsThatItHasPassedAnEarlyAnswer(t *testing.T) {
 	for name, next := range map[string]func(*workflow) code{
 		"a step":               func(f *workflow) code { return f.step("next") },
 		"a step that is tried": func(f *workflow) code { return f.stepWith("next", failsUntil(2)) },
-		"a commit":             func(f *workflow) code { return f.commit("next", func(*server.Tx) error { return nil }) },
+		"a commit":             func(f *workflow) code { return f.commit("next", func(*handlers.Tx) error { return nil }) },
 		"a wait":               func(*workflow) code { return returns("") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWorkflow(t, func(t *testing.T, f *workflow) {
 				var reached []bool
-				observe := func(t *server.TaskCtx) (string, error) {
+				observe := func(t *handlers.TaskCtx) (string, error) {
 					reached = append(reached, t.HasReached("early"))
 					return "", nil
 				}
@@ -673,7 +673,7 @@ func TestWorkflowAnswersInOneHandlerReachTheirWaits(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
 		f.start(wait("first"), wait("second"))
 		f.AwaitTasks("s")
-		f.do(f.s, func(tx *server.Tx) error {
+		f.do(f.s, func(tx *handlers.Tx) error {
 			return errors.Join(f.task.Resolve(tx, "second", "b"), f.task.Resolve(tx, "first", "a"))
 		})
 		f.wantResults("a b")
@@ -692,7 +692,7 @@ func TestWorkflowFollowsItsFormerPathInChangedCode(t *testing.T) {
 			runWorkflow(t, func(t *testing.T, f *workflow) {
 				f.start(c.former(f))
 				f.AwaitTasks("s")
-				f.deploy(func(t *server.TaskCtx) (string, error) {
+				f.deploy(func(t *handlers.TaskCtx) (string, error) {
 					if t.HasReached("check") || !t.HasReached("charge") {
 						return sequence(f.step("check"), f.step("charge"), wait("gate"))(t)
 					}
@@ -708,7 +708,7 @@ func TestWorkflowFollowsItsFormerPathInChangedCode(t *testing.T) {
 func TestWorkflowCommitHasOneKeyInAllAttempts(t *testing.T) {
 	runWorkflow(t, func(t *testing.T, f *workflow) {
 		var keys []string
-		failOnce := func(tx *server.Tx) error {
+		failOnce := func(tx *handlers.Tx) error {
 			keys = append(keys, tx.Fence().IdempotencyKey())
 			if len(keys) == 1 {
 				return errors.New("the handler fails")

@@ -14,7 +14,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 const (
@@ -23,9 +23,9 @@ const (
 )
 
 var (
-	entries = server.List[[]byte]("entries").WithCodec(rawCodec{})
-	index   = server.Map[uint64]("index")
-	recent  = server.List[uint64]("recent")
+	entries = handlers.List[[]byte]("entries").WithCodec(rawCodec{})
+	index   = handlers.Map[uint64]("index")
+	recent  = handlers.List[uint64]("recent")
 )
 
 type rawCodec struct{}
@@ -49,12 +49,12 @@ type contents struct {
 }
 
 // Register adds the application's methods.
-func Register(mux *server.Mux) {
+func Register(mux *handlers.Mux) {
 	mux.Handle("archive.add", add)
 	mux.HandleRead("archive.read", read)
 }
 
-func add(tx *server.Tx, entry []byte) ([]byte, error) {
+func add(tx *handlers.Tx, entry []byte) ([]byte, error) {
 	n, err := entries.Append(tx, entry)
 	set, deleted := indexKeysOf(n)
 	if err == nil {
@@ -72,17 +72,17 @@ func add(tx *server.Tx, entry []byte) ([]byte, error) {
 	return strconv.AppendInt(nil, n, 10), err
 }
 
-func read(v *server.View, input []byte) ([]byte, error) {
+func read(v *handlers.View, input []byte) ([]byte, error) {
 	after, _ := strconv.ParseInt(string(input), 10, 64)
-	page, err := entries.Read(v, server.Span{After: after})
+	page, err := entries.Read(v, handlers.Span{After: after})
 	if err != nil {
 		return nil, err
 	}
-	last, err := recent.Read(v, server.Span{Limit: 2 * clearEvery})
+	last, err := recent.Read(v, handlers.Span{Limit: 2 * clearEvery})
 	if err != nil {
 		return nil, err
 	}
-	keys, err := index.Read(v, server.Range{Limit: 2 * indexKeys})
+	keys, err := index.Read(v, handlers.Range{Limit: 2 * indexKeys})
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // coinsEach is an account's first balance.
@@ -50,7 +50,7 @@ type coin struct {
 }
 
 var (
-	state = server.Key[account]("bank")
+	state = handlers.Key[account]("bank")
 
 	start = baton.Method[Plan, struct{}]("bank.start")
 	stop  = baton.Method[struct{}, struct{}]("bank.stop")
@@ -72,9 +72,9 @@ const (
 
 // Register adds the application to mux. Alarms of other names go to others, also those that
 // Baton gives up because three owners in a row have crashed.
-func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload []byte) error) {
+func Register(mux *handlers.Mux, others func(tx *handlers.Tx, name string, payload []byte) error) {
 	work := registerWork(mux)
-	server.Handle(mux, start, func(tx *server.Tx, p Plan) (struct{}, error) {
+	handlers.Handle(mux, start, func(tx *handlers.Tx, p Plan) (struct{}, error) {
 		if _, started, _ := state.Lookup(tx); started {
 			return struct{}{}, nil
 		}
@@ -88,22 +88,22 @@ func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload [
 			),
 		)
 	})
-	server.Handle(mux, stop, func(tx *server.Tx, _ struct{}) (struct{}, error) {
+	handlers.Handle(mux, stop, func(tx *handlers.Tx, _ struct{}) (struct{}, error) {
 		tx.CancelAlarm(tickAlarm)
 		return struct{}{}, nil
 	})
-	server.HandleRead(mux, audit, func(v *server.View, _ struct{}) (account, error) { return state.Get(v) })
-	server.HandleInternal(mux, give, func(tx *server.Tx, c coin) (struct{}, error) {
+	handlers.HandleRead(mux, audit, func(v *handlers.View, _ struct{}) (account, error) { return state.Get(v) })
+	handlers.HandleInternal(mux, give, func(tx *handlers.Tx, c coin) (struct{}, error) {
 		return struct{}{}, update(tx, func(a *account) error { return a.receive(tx, c) })
 	})
-	mux.OnUndeliverable(func(tx *server.Tx, _ server.Message, _ error) error {
+	mux.OnUndeliverable(func(tx *handlers.Tx, _ handlers.Message, _ error) error {
 		return update(tx, func(a *account) error {
 			a.Coins++
 			a.Counts.Returned++
 			return nil
 		})
 	})
-	mux.OnAlarm(func(tx *server.Tx, name string, payload []byte) error {
+	mux.OnAlarm(func(tx *handlers.Tx, name string, payload []byte) error {
 		switch {
 		case name == tickAlarm:
 			return update(tx, func(a *account) error { return a.tick(tx, work) })
@@ -112,7 +112,7 @@ func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload [
 		}
 		return others(tx, name, payload)
 	})
-	mux.OnAlarmFailure(func(tx *server.Tx, name string, payload []byte, err error) error {
+	mux.OnAlarmFailure(func(tx *handlers.Tx, name string, payload []byte, err error) error {
 		ownersCrashed := baton.CodeOf(err) == baton.CodeHandlerPanic
 		ours := strings.Contains(name, "bank")
 		if !ours && ownersCrashed {
@@ -131,11 +131,11 @@ func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload [
 	})
 }
 
-func registerWork(mux *server.Mux) (work server.TypedTask[int]) {
-	server.HandleInternal(mux, progress, func(tx *server.Tx, reached step) (struct{}, error) {
+func registerWork(mux *handlers.Mux) (work handlers.TypedTask[int]) {
+	handlers.HandleInternal(mux, progress, func(tx *handlers.Tx, reached step) (struct{}, error) {
 		return struct{}{}, update(tx, func(a *account) error { return a.checkOutput(tx, work, reached) })
 	})
-	work = server.Task(mux, workTask, runJob, func(tx *server.Tx, reached step, err error) error {
+	work = handlers.Task(mux, workTask, runJob, func(tx *handlers.Tx, reached step, err error) error {
 		return update(tx, func(a *account) error {
 			a.Coins, a.Held = a.Coins+1, a.Held-1
 			a.Counts.Results++
@@ -144,12 +144,12 @@ func registerWork(mux *server.Mux) (work server.TypedTask[int]) {
 			}
 			return a.checkOutput(tx, work, reached)
 		})
-	}, server.TaskBackoff(100*time.Millisecond), server.TaskTimeout(time.Hour)) // no test waits for the timeout
+	}, handlers.TaskBackoff(100*time.Millisecond), handlers.TaskTimeout(time.Hour)) // no test waits for the timeout
 	return work
 }
 
 // checkOutput notes a fault unless the running task is that of reached, and the session keeps its steps before that one.
-func (a *account) checkOutput(tx *server.Tx, work server.TypedTask[int], reached step) error {
+func (a *account) checkOutput(tx *handlers.Tx, work handlers.TypedTask[int], reached step) error {
 	outputs, _, err := work.Output(tx, 0)
 	steps := 0
 	for _, o := range outputs {
@@ -168,7 +168,7 @@ func (a *account) checkOutput(tx *server.Tx, work server.TypedTask[int], reached
 }
 
 // update runs change on the session's account. It fails in a session that has no account yet.
-func update(tx *server.Tx, change func(*account) error) error {
+func update(tx *handlers.Tx, change func(*account) error) error {
 	a, started, err := state.Lookup(tx)
 	if !started {
 		return errors.New("no account")
@@ -189,7 +189,7 @@ func (a *account) fault(format string, args ...any) {
 }
 
 // tick spends coins. Accounts are out of step with each other, so that short runs do everything.
-func (a *account) tick(tx *server.Tx, work server.TypedTask[int]) error {
+func (a *account) tick(tx *handlers.Tx, work handlers.TypedTask[int]) error {
 	a.Ticks++
 	switch turn := a.Ticks + a.index(tx.Session()); turn % 8 {
 	case 0, 1, 4: // a long task, then a short task that replaces it; later another short task
@@ -216,7 +216,7 @@ func (a *account) tick(tx *server.Tx, work server.TypedTask[int]) error {
 	}
 }
 
-func (a *account) send(tx *server.Tx, to string, hops int) error {
+func (a *account) send(tx *handlers.Tx, to string, hops int) error {
 	a.Coins--
 	a.Sent[to]++
 	a.Counts.Sent++
@@ -224,7 +224,7 @@ func (a *account) send(tx *server.Tx, to string, hops int) error {
 }
 
 // receive takes a coin, and passes it back while it has hops left. It refuses some coins, which return.
-func (a *account) receive(tx *server.Tx, c coin) error {
+func (a *account) receive(tx *handlers.Tx, c coin) error {
 	if c.Number%7 == 0 {
 		return errors.New("refused on purpose")
 	}
@@ -261,7 +261,7 @@ type step struct{ Job, Step int }
 
 // runJob emits its steps, with a checkpoint after every second step. The first attempt of every other
 // job fails after its third step; the others then call their session. in is the job's number times stepsMax, plus its steps.
-func runJob(t *server.TaskCtx, in int) (reached step, err error) {
+func runJob(t *handlers.TaskCtx, in int) (reached step, err error) {
 	job, next := in/stepsMax, 0
 	if _, err := t.Resume(&next); err != nil {
 		return step{}, err

@@ -7,27 +7,28 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cli"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
-var items = server.List[[]byte]("items")
+var items = handlers.List[[]byte]("items")
 
 // runBaton runs a command of baton. Its nodes have the key-value methods, a list, and a method that opens sessions.
 func runBaton() {
 	started := make(chan struct{})
 	var node *server.Node
-	mux := server.KV()
-	mux.Handle("append", func(tx *server.Tx, item []byte) ([]byte, error) {
+	mux := handlers.KV()
+	mux.Handle("append", func(tx *handlers.Tx, item []byte) ([]byte, error) {
 		n, err := items.Append(tx, item)
 		return strconv.AppendInt(nil, n, 10), err
 	})
-	mux.HandleRead("item", func(v *server.View, number []byte) ([]byte, error) {
+	mux.HandleRead("item", func(v *handlers.View, number []byte) ([]byte, error) {
 		n, _ := strconv.ParseInt(string(number), 10, 64)
 		item, _, err := items.Get(v, n)
 		return item, err
 	})
-	mux.Handle("set", func(tx *server.Tx, value []byte) ([]byte, error) { return nil, tx.Put("value", value) })
-	mux.HandleRead("fill", func(_ *server.View, numbers []byte) ([]byte, error) {
+	mux.Handle("set", func(tx *handlers.Tx, value []byte) ([]byte, error) { return nil, tx.Put("value", value) })
+	mux.HandleRead("fill", func(_ *handlers.View, numbers []byte) ([]byte, error) {
 		var from, to int
 		if _, err := fmt.Sscan(string(numbers), &from, &to); err != nil {
 			return nil, err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cli"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -26,10 +27,10 @@ func runNodeIfRequested() {
 	if len(os.Args) < 2 || os.Args[1] != "start" {
 		return
 	}
-	mux := server.NewMux()
+	mux := handlers.NewMux()
 	for _, method := range methods {
 		slow := method == os.Getenv(envSlow)
-		mux.Handle(method, func(tx *server.Tx, payload []byte) ([]byte, error) {
+		mux.Handle(method, func(tx *handlers.Tx, payload []byte) ([]byte, error) {
 			if slow {
 				time.Sleep(slowDelay)
 			}
@@ -43,8 +44,8 @@ func runNodeIfRequested() {
 		})
 	}
 	cli.Main(mux, cli.Version(os.Getenv(envVersion)), cli.Configure(func(cfg *server.Config) error {
-		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
-			return server.Identity{Name: string(r.Credentials)}, nil
+		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
+			return handlers.Identity{Name: string(r.Credentials)}, nil
 		}
 		return nil
 	}))

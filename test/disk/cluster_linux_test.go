@@ -14,9 +14,9 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cli"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/node/resources"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -25,7 +25,7 @@ const mib = 1 << 20
 // TestMain lets the test's program run as a node.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "start" {
-		cli.Main(server.KV())
+		cli.Main(handlers.KV())
 	}
 	os.Exit(m.Run())
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cli"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -19,8 +20,8 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	cli.Main(newMux(), cli.Configure(func(c *server.Config) error {
-		c.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
-			return server.Identity{Name: string(r.Credentials)}, nil
+		c.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
+			return handlers.Identity{Name: string(r.Credentials)}, nil
 		}
 		return nil
 	}))
@@ -37,92 +38,92 @@ type input struct {
 func method(name string) baton.TypedMethod[input, string] { return baton.Method[input, string](name) }
 
 var (
-	list  = server.List[string]("list")
-	items = server.Map[string]("map")
+	list  = handlers.List[string]("list")
+	items = handlers.Map[string]("map")
 	news  = baton.Topic[string]("news")
 )
 
 // countWork counts the alarms, messages and tasks that have taken effect, in the key "done".
-func countWork(tx *server.Tx) error {
+func countWork(tx *handlers.Tx) error {
 	_, err := tx.Incr("done", 1)
 	return err
 }
 
-func newMux() *server.Mux {
-	mux := server.KV()
-	handle := func(name string, h func(*server.Tx, input) error) {
-		server.Handle(mux, method(name), func(tx *server.Tx, in input) (string, error) { return "", h(tx, in) })
+func newMux() *handlers.Mux {
+	mux := handlers.KV()
+	handle := func(name string, h func(*handlers.Tx, input) error) {
+		handlers.Handle(mux, method(name), func(tx *handlers.Tx, in input) (string, error) { return "", h(tx, in) })
 	}
-	server.Handle(mux, method("reply"), func(tx *server.Tx, in input) (string, error) { return in.Value, countWork(tx) })
-	handle("fail", func(_ *server.Tx, in input) error { return baton.AppError("refused", in.Value) })
+	handlers.Handle(mux, method("reply"), func(tx *handlers.Tx, in input) (string, error) { return in.Value, countWork(tx) })
+	handle("fail", func(_ *handlers.Tx, in input) error { return baton.AppError("refused", in.Value) })
 
-	handle("append", func(tx *server.Tx, in input) error {
+	handle("append", func(tx *handlers.Tx, in input) error {
 		_, err := list.Append(tx, in.Value)
 		return err
 	})
-	server.HandleRead(mux, method("first"), func(v *server.View, _ input) (string, error) {
+	handlers.HandleRead(mux, method("first"), func(v *handlers.View, _ input) (string, error) {
 		item, _, err := list.Get(v, 1)
 		return item, err
 	})
-	handle("replace-first", func(tx *server.Tx, in input) error { return list.Set(tx, 1, in.Value) })
-	handle("trim", func(tx *server.Tx, _ input) error {
+	handle("replace-first", func(tx *handlers.Tx, in input) error { return list.Set(tx, 1, in.Value) })
+	handle("trim", func(tx *handlers.Tx, _ input) error {
 		_, err := list.Trim(tx, 2)
 		return err
 	})
-	handle("set-item", func(tx *server.Tx, in input) error { return items.Set(tx, in.Name, in.Value) })
-	handle("delete-item", func(tx *server.Tx, in input) error {
+	handle("set-item", func(tx *handlers.Tx, in input) error { return items.Set(tx, in.Name, in.Value) })
+	handle("delete-item", func(tx *handlers.Tx, in input) error {
 		_, err := items.Delete(tx, in.Name)
 		return err
 	})
-	handle("clear", func(tx *server.Tx, _ input) error { return errors.Join(list.Clear(tx), items.Clear(tx)) })
+	handle("clear", func(tx *handlers.Tx, _ input) error { return errors.Join(list.Clear(tx), items.Clear(tx)) })
 
-	handle("set-listing", func(tx *server.Tx, in input) error {
-		return tx.SetListing(server.Listing{Tags: strings.Fields(in.Name), Summary: in.Value})
+	handle("set-listing", func(tx *handlers.Tx, in input) error {
+		return tx.SetListing(handlers.Listing{Tags: strings.Fields(in.Name), Summary: in.Value})
 	})
 
-	handle("publish", func(tx *server.Tx, in input) error { return news.Push(tx, in.Value) })
-	handle("whisper", func(tx *server.Tx, in input) error { return news.Push(tx.To(in.Name), in.Value) })
-	mux.OnJoin(func(*server.Tx, server.Member) error { return nil })
-	mux.OnLeave(func(*server.Tx, server.Member) error { return nil })
+	handle("publish", func(tx *handlers.Tx, in input) error { return news.Push(tx, in.Value) })
+	handle("whisper", func(tx *handlers.Tx, in input) error { return news.Push(tx.To(in.Name), in.Value) })
+	mux.OnJoin(func(*handlers.Tx, handlers.Member) error { return nil })
+	mux.OnLeave(func(*handlers.Tx, handlers.Member) error { return nil })
 
-	handle("send", func(tx *server.Tx, in input) error { return method("receive").Send(tx, in.Name, in) })
-	handle("receive", func(tx *server.Tx, _ input) error { return countWork(tx) })
+	handle("send", func(tx *handlers.Tx, in input) error { return method("receive").Send(tx, in.Name, in) })
+	handle("receive", func(tx *handlers.Tx, _ input) error { return countWork(tx) })
 
 	handleAlarms(mux, handle)
 	handleTasks(mux, handle)
 	return mux
 }
 
-func handleAlarms(mux *server.Mux, handle func(string, func(*server.Tx, input) error)) {
-	handle("alarm-now", func(tx *server.Tx, in input) error { return tx.SetAlarm(in.Name, time.Now(), []byte(in.Value)) })
-	handle("alarm-later", func(tx *server.Tx, in input) error {
+func handleAlarms(mux *handlers.Mux, handle func(string, func(*handlers.Tx, input) error)) {
+	handle("alarm-now", func(tx *handlers.Tx, in input) error { return tx.SetAlarm(in.Name, time.Now(), []byte(in.Value)) })
+	handle("alarm-later", func(tx *handlers.Tx, in input) error {
 		return tx.SetAlarm(in.Name, time.Now().Add(time.Hour), []byte(in.Value))
 	})
-	handle("cancel-alarm", func(tx *server.Tx, in input) error {
+	handle("cancel-alarm", func(tx *handlers.Tx, in input) error {
 		tx.CancelAlarm(in.Name)
 		return nil
 	})
-	mux.OnAlarm(func(tx *server.Tx, name string, _ []byte) error {
+	mux.OnAlarm(func(tx *handlers.Tx, name string, _ []byte) error {
 		if text, fails := strings.CutPrefix(name, "fail-"); fails {
-			return server.Permanent(errors.New(strings.ToUpper(text)))
+			return handlers.Permanent(errors.New(strings.ToUpper(text)))
 		}
 		return countWork(tx)
 	})
 }
 
-func handleTasks(mux *server.Mux, handle func(string, func(*server.Tx, input) error)) {
-	tasks := map[string]func(*server.TaskCtx, input) (string, error){
-		"finish": func(_ *server.TaskCtx, in input) (string, error) { return strings.ToUpper(in.Result), nil },
-		"give-up": func(_ *server.TaskCtx, in input) (string, error) {
-			return "", server.Permanent(errors.New(strings.ToUpper(in.Result)))
+func handleTasks(mux *handlers.Mux, handle func(string, func(*handlers.Tx, input) error)) {
+	tasks := map[string]func(*handlers.TaskCtx, input) (string, error){
+		"finish": func(_ *handlers.TaskCtx, in input) (string, error) { return strings.ToUpper(in.Result), nil },
+		"give-up": func(_ *handlers.TaskCtx, in input) (string, error) {
+			return "", handlers.Permanent(errors.New(strings.ToUpper(in.Result)))
 		},
-		"emit": func(t *server.TaskCtx, in input) (string, error) { return "", t.Emit(strings.ToUpper(in.Result)) },
-		"checkpoint": func(t *server.TaskCtx, in input) (string, error) {
+		"emit": func(t *handlers.TaskCtx, in input) (string, error) { return "", t.Emit(strings.ToUpper(in.Result)) },
+		"checkpoint": func(t *handlers.TaskCtx, in input) (string, error) {
 			return "", t.Checkpoint(strings.ToUpper(in.Result))
 		},
 	}
 	for name, run := range tasks {
-		task := server.Task(mux, name, run, func(tx *server.Tx, _ string, _ error) error { return countWork(tx) })
-		handle("task-"+name, func(tx *server.Tx, in input) error { return task.WithKey(in.Name).Start(tx, in) })
+		task := handlers.Task(mux, name, run, func(tx *handlers.Tx, _ string, _ error) error { return countWork(tx) })
+		handle("task-"+name, func(tx *handlers.Tx, in input) error { return task.WithKey(in.Name).Start(tx, in) })
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cli"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 )
 
@@ -29,7 +30,7 @@ func TestMain(m *testing.M) {
 }
 
 // authorize accepts a user's name, optionally followed by @ and the Unix time at which the credentials were issued.
-func authorize(_ context.Context, r server.AuthRequest) (id server.Identity, _ error) {
+func authorize(_ context.Context, r server.AuthRequest) (id handlers.Identity, _ error) {
 	name, at, dated := strings.Cut(string(r.Credentials), "@")
 	if seconds, err := strconv.ParseInt(at, 10, 64); dated && err == nil {
 		id.IssuedAt = time.Unix(seconds, 0)
@@ -56,11 +57,11 @@ type output struct {
 
 var counted = baton.Topic[int]("counted")
 
-func newMux() *server.Mux {
-	mux := server.NewMux()
+func newMux() *handlers.Mux {
+	mux := handlers.NewMux()
 	handleSignals(mux)
 	// add counts, and pushes the sum.
-	mux.Handle("add", func(tx *server.Tx, payload []byte) ([]byte, error) {
+	mux.Handle("add", func(tx *handlers.Tx, payload []byte) ([]byte, error) {
 		var in input
 		if err := json.Unmarshal(payload, &in); err != nil {
 			return nil, err
@@ -70,7 +71,7 @@ func newMux() *server.Mux {
 		reply, _ := json.Marshal(output{N: int(n), Padding: strings.Repeat("x", in.ReplyBytes)})
 		return reply, errors.Join(err, counted.Push(tx, int(n)))
 	})
-	mux.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
+	mux.HandleRead("count", func(v *handlers.View, _ []byte) ([]byte, error) {
 		n, _ := v.Get("n")
 		return fmt.Appendf(nil, `{"n":%s}`, cmp.Or(string(n), "0")), nil
 	})

@@ -10,15 +10,15 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
 // handleLogins lets users into the sessions with "doc" in their ids. A user may open the ids that end with the user's name.
-func handleLogins(mux *server.Mux) {
-	mux.HandleType("go:", server.SessionType{
+func handleLogins(mux *handlers.Mux) {
+	mux.HandleType("go:", handlers.SessionType{
 		TTL: time.Hour,
-		Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+		Authorize: func(v *handlers.View, l handlers.Login) (baton.Permission, error) {
 			if !strings.Contains(l.Session, "doc") {
 				return 0, nil
 			}
@@ -28,12 +28,12 @@ func handleLogins(mux *server.Mux) {
 			shared, _ := v.Get("user/" + l.User)
 			return map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[string(shared)], nil
 		},
-		AuthorizeOpen: func(_ context.Context, l server.Login) (bool, error) {
+		AuthorizeOpen: func(_ context.Context, l handlers.Login) (bool, error) {
 			return strings.HasSuffix(l.Session, l.User), nil
 		},
 	})
 	// share sets a user's permission, and counts like add.
-	mux.Handle("share", func(tx *server.Tx, payload []byte) ([]byte, error) {
+	mux.Handle("share", func(tx *handlers.Tx, payload []byte) ([]byte, error) {
 		var in input
 		if err := json.Unmarshal(payload, &in); err != nil {
 			return nil, err

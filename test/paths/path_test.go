@@ -21,8 +21,8 @@ import (
 
 // The kinds of handlers, and the places through which a client reaches a session.
 var (
-	handlers = []string{"Go", "TypeScript", "Python"}
-	places   = []string{"owner", "other node", "other cell"}
+	languages = []string{"Go", "TypeScript", "Python"}
+	places    = []string{"owner", "other node", "other cell"}
 )
 
 // route names a path.

@@ -42,7 +42,7 @@ func TestPaths(t *testing.T) {
 // listRoutes returns all paths, or those that need only Go and one cell.
 func listRoutes(all bool) (routes []route) {
 	for i := range drivers {
-		for _, handler := range handlers {
+		for _, handler := range languages {
 			for _, place := range places {
 				if all || !drivers[i].needsNode && handler == "Go" && place != "other cell" {
 					routes = append(routes, route{&drivers[i], handler, place})
@@ -95,11 +95,11 @@ Each entry has three marks: through the owner, another node, and another cell. â
 
 | scenario | [promises](../../ARCHITECTURE.md#promises-and-invariants) |`)
 	for _, d := range drivers {
-		for _, handler := range handlers {
+		for _, handler := range languages {
 			fmt.Fprintf(b, " %s client, %s handler |", d.name, handler)
 		}
 	}
-	b.WriteString("\n|---|---|" + strings.Repeat("---|", len(drivers)*len(handlers)))
+	b.WriteString("\n|---|---|" + strings.Repeat("---|", len(drivers)*len(languages)))
 	var notes []string
 	for _, s := range scenarios {
 		fmt.Fprintf(b, "\n| %s | %s |", s.name, s.promises)

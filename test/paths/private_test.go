@@ -5,14 +5,14 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
 // handleWhisper counts like add, but pushes the sum only to a member, or without one to the caller's tab. It returns the caller's tab.
-func handleWhisper(tx *server.Tx, payload []byte) ([]byte, error) {
+func handleWhisper(tx *handlers.Tx, payload []byte) ([]byte, error) {
 	var in input
 	if err := json.Unmarshal(payload, &in); err != nil {
 		return nil, err

@@ -9,14 +9,14 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
 // handleSignals relays cursor, and answers ping with a pong for its sender. app.mjs has the same signals.
-func handleSignals(mux *server.Mux) {
+func handleSignals(mux *handlers.Mux) {
 	mux.RelaySignal("cursor")
-	mux.HandleSignal("ping", func(r *server.Room, s baton.Signal) { _ = r.SendSignalTo(s.From.ID, "pong", s.Payload) })
+	mux.HandleSignal("ping", func(r *handlers.Room, s baton.Signal) { _ = r.SendSignalTo(s.From.ID, "pong", s.Payload) })
 }
 
 // A signaller is a session whose client has signals and presence.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -30,9 +31,9 @@ func (s *stage) openInSlot(name string, slot uint32) *baton.Session {
 // TestOneUserCannotStopCells: one user's sessions stop neither a handoff nor the messages of others (P9).
 func TestOneUserCannotStopCells(t *testing.T) {
 	var unmovable, arrived atomic.Bool
-	install := func(_ *world, mux *server.Mux) {
-		server.HandleLiveState(mux, server.LiveHooks[[]byte]{
-			Freeze: func(session string, _ server.Fence) ([]byte, error) {
+	install := func(_ *world, mux *handlers.Mux) {
+		handlers.HandleLiveState(mux, handlers.LiveHooks[[]byte]{
+			Freeze: func(session string, _ handlers.Fence) ([]byte, error) {
 				if strings.HasPrefix(session, "unmovable") && unmovable.Load() {
 					return nil, errors.New("it stays")
 				}
@@ -40,11 +41,11 @@ func TestOneUserCannotStopCells(t *testing.T) {
 			},
 			Resume: func(string, uint64, []byte, bool) {},
 		})
-		mux.Handle("flood", func(tx *server.Tx, to []byte) ([]byte, error) {
+		mux.Handle("flood", func(tx *handlers.Tx, to []byte) ([]byte, error) {
 			return nil, tx.Send(string(to), "receive", make([]byte, wire.BatchBytesMax/2+1))
 		})
-		mux.Handle("greet", func(tx *server.Tx, to []byte) ([]byte, error) { return nil, tx.Send(string(to), "receive", nil) })
-		mux.Handle("receive", func(_ *server.Tx, payload []byte) ([]byte, error) {
+		mux.Handle("greet", func(tx *handlers.Tx, to []byte) ([]byte, error) { return nil, tx.Send(string(to), "receive", nil) })
+		mux.Handle("receive", func(_ *handlers.Tx, payload []byte) ([]byte, error) {
 			if len(payload) == 0 {
 				arrived.Store(true)
 			}

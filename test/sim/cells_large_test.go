@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/archive"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -16,7 +16,7 @@ import (
 // crashes during the copy. Only its last changes are sent after the pivot.
 func TestLargeSessionOutrunsItsCopy(t *testing.T) {
 	const entryBytes, entries = 32 << 10, 80
-	sceneWith(t, 1, lightLAN, func(_ *world, mux *server.Mux) { archive.Register(mux) }, func(s *stage) {
+	sceneWith(t, 1, lightLAN, func(_ *world, mux *handlers.Mux) { archive.Register(mux) }, func(s *stage) {
 		session := s.openInSlot("large", wire.Slots-1)
 		w := archive.NewWriter(session)
 		for w.Entries() < entries {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -43,9 +44,9 @@ func (p *cellProbes) String() string {
 const watchedPrefix = "watched-"
 
 // install adds the probes' handlers to the application of one node. A session's live state is its own id.
-func (p *cellProbes) install(w *world, mux *server.Mux) {
-	server.HandleLiveState(mux, server.LiveHooks[[]byte]{
-		Freeze: func(session string, _ server.Fence) ([]byte, error) { return []byte(session), nil },
+func (p *cellProbes) install(w *world, mux *handlers.Mux) {
+	handlers.HandleLiveState(mux, handlers.LiveHooks[[]byte]{
+		Freeze: func(session string, _ handlers.Fence) ([]byte, error) { return []byte(session), nil },
 		Resume: func(session string, _ uint64, live []byte, ok bool) {
 			switch {
 			case !strings.HasPrefix(session, watchedPrefix):
@@ -61,14 +62,14 @@ func (p *cellProbes) install(w *world, mux *server.Mux) {
 		},
 	})
 	// count-up records a caller's rising numbers. A handler may run without being committed, so it keeps a fault in the state.
-	mux.Handle("count-up", func(tx *server.Tx, call []byte) ([]byte, error) {
+	mux.Handle("count-up", func(tx *handlers.Tx, call []byte) ([]byte, error) {
 		caller, number, _ := strings.Cut(string(call), " ")
 		if last, _ := tx.Get(caller); number <= string(last) {
 			return nil, tx.Put("twice", call)
 		}
 		return nil, tx.Put(caller, []byte(number))
 	})
-	mux.HandleRead("twice", func(v *server.View, _ []byte) ([]byte, error) {
+	mux.HandleRead("twice", func(v *handlers.View, _ []byte) ([]byte, error) {
 		call, _ := v.Get("twice")
 		return call, nil
 	})

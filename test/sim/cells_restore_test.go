@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
@@ -76,8 +77,8 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 }
 
 // installMail adds the handlers of sessions that pay each other numbered coins. A receiver lists and pushes its coins.
-func installMail(_ *world, mux *server.Mux) {
-	mux.Handle("pay", func(tx *server.Tx, order []byte) ([]byte, error) {
+func installMail(_ *world, mux *handlers.Mux) {
+	mux.Handle("pay", func(tx *handlers.Tx, order []byte) ([]byte, error) {
 		coin, receivers, _ := strings.Cut(string(order), " ")
 		for id := range strings.FieldsSeq(receivers) {
 			if err := tx.Send(id, "receive", []byte(coin)); err != nil {
@@ -86,14 +87,14 @@ func installMail(_ *world, mux *server.Mux) {
 		}
 		return nil, nil
 	})
-	mux.Handle("receive", func(tx *server.Tx, coin []byte) ([]byte, error) {
+	mux.Handle("receive", func(tx *handlers.Tx, coin []byte) ([]byte, error) {
 		coins, _ := tx.Get("coins")
 		if err := tx.Put("coins", fmt.Appendf(slices.Clip(coins), "%s ", coin)); err != nil {
 			return nil, err
 		}
 		return nil, tx.Push(coin)
 	})
-	mux.HandleRead("coins", func(v *server.View, _ []byte) ([]byte, error) {
+	mux.HandleRead("coins", func(v *handlers.View, _ []byte) ([]byte, error) {
 		coins, _ := v.Get("coins")
 		return coins, nil
 	})
@@ -340,8 +341,8 @@ func TestMessagesAndReusedIDs(t *testing.T) {
 func TestRetriedNodeCallSkipsLaterSession(t *testing.T) {
 	var owner, caller *machine
 	ran := make(chan struct{}, 2)
-	install := func(w *world, mux *server.Mux) {
-		mux.Handle("lose", func(*server.Tx, []byte) ([]byte, error) {
+	install := func(w *world, mux *handlers.Mux) {
+		mux.Handle("lose", func(*handlers.Tx, []byte) ([]byte, error) {
 			ran <- struct{}{}
 			if len(ran) == 1 {
 				w.net.shape(owner.ip, caller.ip, func(l *link) { l.cut = true })

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -190,15 +191,15 @@ func TestCellsGrowAndShrink(t *testing.T) {
 
 // TestStoppedCell: each of two cells is stopped in turn, the first one included.
 func TestStoppedCell(t *testing.T) {
-	install := func(w *world, mux *server.Mux) {
-		mux.Handle("send", func(tx *server.Tx, to []byte) ([]byte, error) {
+	install := func(w *world, mux *handlers.Mux) {
+		mux.Handle("send", func(tx *handlers.Tx, to []byte) ([]byte, error) {
 			n, err := tx.Incr("sent", 1)
 			if err != nil {
 				return nil, err
 			}
 			return nil, tx.Send(string(to), "receive", strconv.AppendInt(nil, n, 10))
 		})
-		mux.Handle("receive", func(tx *server.Tx, number []byte) ([]byte, error) {
+		mux.Handle("receive", func(tx *handlers.Tx, number []byte) ([]byte, error) {
 			if n, _ := tx.Incr("received", 1); strconv.FormatInt(n, 10) != string(number) {
 				w.violation("%s: message %s has arrived in place %d", tx.Session(), number, n)
 			}

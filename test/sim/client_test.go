@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/bank"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/talk"
@@ -30,7 +30,7 @@ const (
 	alarmPrefix = "alarm/"
 )
 
-func setAlarm(tx *server.Tx, name string, after time.Duration) error {
+func setAlarm(tx *handlers.Tx, name string, after time.Duration) error {
 	now := time.Now()
 	if err := tx.Put(alarmPrefix+name, nil); err != nil {
 		return err
@@ -40,7 +40,7 @@ func setAlarm(tx *server.Tx, name string, after time.Duration) error {
 
 // ring is the handler of alarms: each takes effect once, and none runs earlier than clocks
 // of other rates explain.
-func (w *world) ring(tx *server.Tx, name string, payload []byte) error {
+func (w *world) ring(tx *handlers.Tx, name string, payload []byte) error {
 	var set, after int64
 	if _, err := fmt.Sscan(string(payload), &set, &after); err != nil {
 		return err
@@ -64,9 +64,9 @@ func (w *world) earliest(delay time.Duration) time.Duration {
 }
 
 // application counts, and pushes each new count to all clients of the session.
-func (w *world) application() *server.Mux {
-	m := server.KV()
-	m.Handle("bump", func(tx *server.Tx, ballast []byte) ([]byte, error) {
+func (w *world) application() *handlers.Mux {
+	m := handlers.KV()
+	m.Handle("bump", func(tx *handlers.Tx, ballast []byte) ([]byte, error) {
 		if len(ballast) > 0 {
 			if err := tx.Put(ballastKey, ballast); err != nil {
 				return nil, err
@@ -84,10 +84,10 @@ func (w *world) application() *server.Mux {
 		}
 		return sum, errors.Join(recordBump(tx, sum, ballast), tx.Push(sum))
 	})
-	m.Handle("tomorrow", func(tx *server.Tx, _ []byte) ([]byte, error) { // for jumps of log time, so ring accepts it at any time
+	m.Handle("tomorrow", func(tx *handlers.Tx, _ []byte) ([]byte, error) { // for jumps of log time, so ring accepts it at any time
 		return nil, errors.Join(tx.Put(alarmPrefix+"tomorrow", nil), tx.SetAlarm("tomorrow", time.Now().Add(24*time.Hour), []byte("0 0")))
 	})
-	m.Handle("count up", func(tx *server.Tx, _ []byte) ([]byte, error) { // without a push, for which reads would wait
+	m.Handle("count up", func(tx *handlers.Tx, _ []byte) ([]byte, error) { // without a push, for which reads would wait
 		n, err := tx.Incr(counterKey, 1)
 		return strconv.AppendInt(nil, n, 10), err
 	})
@@ -100,11 +100,11 @@ func (w *world) application() *server.Mux {
 	bank.Register(m, w.ring)
 	talk.Register(m)
 	registerWorkflows(m, w.workflows)
-	m.HandleRead("count", func(v *server.View, _ []byte) ([]byte, error) {
+	m.HandleRead("count", func(v *handlers.View, _ []byte) ([]byte, error) {
 		count, _ := v.Get(counterKey)
 		return count, nil
 	})
-	m.HandleRead("alarms", func(v *server.View, _ []byte) ([]byte, error) {
+	m.HandleRead("alarms", func(v *handlers.View, _ []byte) ([]byte, error) {
 		var left []byte
 		for key := range v.Scan(alarmPrefix, "") {
 			left = append(append(left, key...), ' ')

@@ -8,46 +8,46 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // A client opens sessions of the type "made" again and again, in each way that it has. OnCreate must have counted once in
 // whatever reads such a session, through all kills and moves. The hook is slow, so that faults meet it.
 const madeType = "made"
 
-func (w *world) handleCreation(m *server.Mux) {
+func (w *world) handleCreation(m *handlers.Mux) {
 	check := func(session string, count []byte) {
 		if string(count) != "1" {
 			w.violation("%s: OnCreate has counted %q times", session, count)
 		}
 	}
-	m.HandleType(madeType+":", server.SessionType{
+	m.HandleType(madeType+":", handlers.SessionType{
 		TTL: time.Minute,
-		OnCreate: func(tx *server.Tx) error {
+		OnCreate: func(tx *handlers.Tx) error {
 			time.Sleep(200 * time.Millisecond)
 			_, err := tx.Incr("created", 1)
 			return err
 		},
-		AuthorizeOpen: func(context.Context, server.Login) (bool, error) { return true, nil },
-		Authorize: func(v *server.View, _ server.Login) (baton.Permission, error) {
+		AuthorizeOpen: func(context.Context, handlers.Login) (bool, error) { return true, nil },
+		Authorize: func(v *handlers.View, _ handlers.Login) (baton.Permission, error) {
 			count, _ := v.Get("created")
 			check(v.Session(), count)
 			return baton.PermitClose, nil
 		},
 	})
-	m.HandleRead("made.read", func(v *server.View, _ []byte) ([]byte, error) {
+	m.HandleRead("made.read", func(v *handlers.View, _ []byte) ([]byte, error) {
 		count, _ := v.Get("created")
 		check(v.Session(), count)
 		return nil, nil
 	})
 	// With an id, it opens that session by a message. Without one, it closes its own session.
-	m.Handle("made.pass", func(tx *server.Tx, next []byte) ([]byte, error) {
+	m.Handle("made.pass", func(tx *handlers.Tx, next []byte) ([]byte, error) {
 		count, _ := tx.Get("created")
 		check(tx.Session(), count)
 		if len(next) == 0 {
 			return nil, tx.Destroy()
 		}
-		return nil, tx.Opening(server.NewSession{}).Send(string(next), "made.pass", nil)
+		return nil, tx.Opening(handlers.NewSession{}).Send(string(next), "made.pass", nil)
 	})
 }
 

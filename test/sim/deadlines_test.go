@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -17,8 +17,8 @@ type exactAlarms struct {
 }
 
 // install adds the method "exact", whose payload is the delay.
-func (*exactAlarms) install(_ *world, mux *server.Mux) {
-	mux.Handle("exact", func(tx *server.Tx, delay []byte) ([]byte, error) {
+func (*exactAlarms) install(_ *world, mux *handlers.Mux) {
+	mux.Handle("exact", func(tx *handlers.Tx, delay []byte) ([]byte, error) {
 		after, err := time.ParseDuration(string(delay))
 		if err != nil {
 			return nil, err

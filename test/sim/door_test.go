@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -17,27 +18,27 @@ import (
 const doorID = "door"
 
 // authorize accepts all clients. A login's user is its address.
-func authorize(_ context.Context, r server.AuthRequest) (id server.Identity, err error) {
+func authorize(_ context.Context, r server.AuthRequest) (id handlers.Identity, err error) {
 	if r.Login {
 		id.Name, _, err = net.SplitHostPort(r.Remote)
 	}
 	return id, err
 }
 
-func handleDoor(m *server.Mux) {
-	m.HandleType(doorID, server.SessionType{TTL: time.Hour, Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+func handleDoor(m *handlers.Mux) {
+	m.HandleType(doorID, handlers.SessionType{TTL: time.Hour, Authorize: func(v *handlers.View, l handlers.Login) (baton.Permission, error) {
 		if _, banned := v.Get(l.User); banned {
 			return 0, nil
 		}
 		return baton.PermitCall, nil
 	}})
-	m.Handle("door.toggle", func(tx *server.Tx, user []byte) ([]byte, error) {
+	m.Handle("door.toggle", func(tx *handlers.Tx, user []byte) ([]byte, error) {
 		if tx.Delete(string(user)) {
 			return nil, nil
 		}
 		return nil, errors.Join(tx.Put(string(user), nil), tx.Expel(string(user)))
 	})
-	m.Handle("door.knock", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	m.Handle("door.knock", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		if _, banned := tx.Get(tx.Identity().Name); banned {
 			return []byte("banned"), nil
 		}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/raft/lease"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -34,7 +34,7 @@ func scene(t *testing.T, play func(s *stage)) { sceneOf(t, grades["whole"], play
 func sceneOf(t *testing.T, g grade, play func(s *stage)) { sceneWith(t, 1, g, nil, play) }
 
 // sceneWith is sceneOf with a seed, and with additions to the application if install is not nil.
-func sceneWith(t *testing.T, seed uint64, g grade, install func(*world, *server.Mux), play func(s *stage)) {
+func sceneWith(t *testing.T, seed uint64, g grade, install func(*world, *handlers.Mux), play func(s *stage)) {
 	preparedScene(t, seed, g, func(w *world) { w.install = install }, play)
 }
 

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // Each bump also goes into a list and a map, so all faults of the simulation meet collections. The list has the last
@@ -18,11 +18,11 @@ import (
 const bumpsKept, remainders, clearOf = 24, 5, 16
 
 var (
-	bumps     = server.List[[]byte]("bumps") // the sum, a space, and the ballast
-	lastBumps = server.Map[int64]("last")
+	bumps     = handlers.List[[]byte]("bumps") // the sum, a space, and the ballast
+	lastBumps = handlers.Map[int64]("last")
 )
 
-func recordBump(tx *server.Tx, sum, ballast []byte) error {
+func recordBump(tx *handlers.Tx, sum, ballast []byte) error {
 	n, err := bumps.Append(tx, fmt.Appendf(nil, "%s %s", sum, ballast))
 	if err == nil && n%clearOf == 0 {
 		err = lastBumps.Clear(tx)
@@ -35,11 +35,11 @@ func recordBump(tx *server.Tx, sum, ballast []byte) error {
 
 // readCount returns the count of a session that only bumps have changed. It checks that keys and items are those of one
 // moment (D5).
-func (w *world) readCount(v *server.View, _ []byte) ([]byte, error) {
+func (w *world) readCount(v *handlers.View, _ []byte) ([]byte, error) {
 	count, _ := v.Get(counterKey)
 	n, _ := strconv.ParseInt(string(count), 10, 64)
-	list, err1 := bumps.Read(v, server.Span{})
-	last, err2 := lastBumps.Read(v, server.Range{})
+	list, err1 := bumps.Read(v, handlers.Span{})
+	last, err2 := lastBumps.Read(v, handlers.Range{})
 	if err := cmp.Or(err1, err2); err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -21,13 +22,13 @@ const (
 	listedCount  = 6
 )
 
-func handleRelist(tx *server.Tx, input []byte) ([]byte, error) {
+func handleRelist(tx *handlers.Tx, input []byte) ([]byte, error) {
 	if string(input) == "fail" {
-		return nil, errors.Join(tx.SetListing(server.Listing{}), errors.New("it fails on request"))
+		return nil, errors.Join(tx.SetListing(handlers.Listing{}), errors.New("it fails on request"))
 	}
 	count, err := tx.Incr("count", 1)
 	order := int64(tx.Session()[len(listedPrefix)]-'0') / 2
-	err = errors.Join(err, tx.SetListing(server.Listing{Tags: []string{"all", "user:bob"}, Order: -order, Summary: count}))
+	err = errors.Join(err, tx.SetListing(handlers.Listing{Tags: []string{"all", "user:bob"}, Order: -order, Summary: count}))
 	if count%2 == 1 {
 		err = errors.Join(err, tx.Expel("bob"))
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/server"
 )
@@ -65,7 +66,7 @@ type machine struct {
 	disk  *platter
 	clock clock
 	// build, if set, adds to the application of the machine's next start.
-	build func(*server.Mux)
+	build func(*handlers.Mux)
 
 	mu      sync.Mutex
 	node    *server.Node

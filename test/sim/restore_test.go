@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/operator/restore"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -122,19 +123,19 @@ func TestOperatorWaitsForTheLease(t *testing.T) {
 func TestRestoreRunsTasksOnlyOnRequest(t *testing.T) {
 	var mu sync.Mutex
 	var keys []string
-	install := func(_ *world, mux *server.Mux) {
-		pay := server.Task(mux, "pay", func(t *server.TaskCtx, _ string) (string, error) {
+	install := func(_ *world, mux *handlers.Mux) {
+		pay := handlers.Task(mux, "pay", func(t *handlers.TaskCtx, _ string) (string, error) {
 			mu.Lock()
 			keys = append(keys, t.IdempotencyKey())
 			mu.Unlock()
 			err := t.Emit("paying")
 			time.Sleep(10 * time.Second)
 			return "", err
-		}, func(tx *server.Tx, _ string, _ error) error {
+		}, func(tx *handlers.Tx, _ string, _ error) error {
 			_, err := tx.Incr(counterKey, 10)
 			return err
 		})
-		mux.Handle("order", func(tx *server.Tx, _ []byte) ([]byte, error) {
+		mux.Handle("order", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			return nil, errors.Join(pay.Start(tx, "card"), setAlarm(tx, "later", time.Hour))
 		})
 	}

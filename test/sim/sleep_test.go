@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -56,19 +57,19 @@ func (c *client) visit(secret []byte, l *ledger) {
 // sleepProbes records the hooks and handlers that have run, as "what session".
 type sleepProbes struct{ ran sync.Map }
 
-func (p *sleepProbes) install(_ *world, mux *server.Mux) {
+func (p *sleepProbes) install(_ *world, mux *handlers.Mux) {
 	note := func(what, session string) { p.ran.Store(what+" "+session, true) }
-	mux.Handle("send", func(tx *server.Tx, to []byte) ([]byte, error) { return nil, tx.Send(string(to), "receive", nil) })
-	mux.Handle("receive", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	mux.Handle("send", func(tx *handlers.Tx, to []byte) ([]byte, error) { return nil, tx.Send(string(to), "receive", nil) })
+	mux.Handle("receive", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		note("message", tx.Session())
 		return nil, nil
 	})
-	mux.Handle("remind", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, setAlarm(tx, "a", time.Minute) })
-	mux.OnExpiry(func(tx *server.Tx) error {
+	mux.Handle("remind", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, setAlarm(tx, "a", time.Minute) })
+	mux.OnExpiry(func(tx *handlers.Tx) error {
 		note("expiry", tx.Session())
 		return nil
 	})
-	mux.OnEnd(func(session string, why server.EndReason) { note(string(why), session) })
+	mux.OnEnd(func(session string, why handlers.EndReason) { note(string(why), session) })
 }
 
 func (p *sleepProbes) expect(t *testing.T, what string) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -39,7 +40,7 @@ type tallyState struct {
 	Recent []int // ids of calls
 }
 
-func handleTally(tx *server.Tx, input []byte) ([]byte, error) {
+func handleTally(tx *handlers.Tx, input []byte) ([]byte, error) {
 	var call tallyCall
 	var state tallyState
 	if err := json.Unmarshal(input, &call); err != nil {

@@ -8,12 +8,12 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
 // deploy restarts a machine with another build; nil is the first build.
-func (s *stage) deploy(m *machine, build func(*server.Mux)) {
+func (s *stage) deploy(m *machine, build func(*handlers.Mux)) {
 	m.stop(true)
 	m.build = build
 	time.Sleep(5 * time.Second)
@@ -22,9 +22,9 @@ func (s *stage) deploy(m *machine, build func(*server.Mux)) {
 }
 
 // secondVersion returns a build whose upgrade adds 1000 to the counter. The upgrade fails while broken is set.
-func secondVersion(broken *atomic.Bool) func(*server.Mux) {
-	return func(mux *server.Mux) {
-		mux.SetStateVersion(2, func(tx *server.Tx, from uint32) error {
+func secondVersion(broken *atomic.Bool) func(*handlers.Mux) {
+	return func(mux *handlers.Mux) {
+		mux.SetStateVersion(2, func(tx *handlers.Tx, from uint32) error {
 			time.Sleep(100 * time.Millisecond) // requests arrive meanwhile
 			if _, err := tx.Incr(counterKey, 1000); err != nil || from != 0 || broken.Load() {
 				return errors.New("cannot convert")

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -23,7 +23,7 @@ const whispersID = "private"
 const whisperLagMax = 8
 
 // handleWhisper counts a client's calls, and pushes each count to the caller's tab alone. The payload is the client's name.
-func handleWhisper(tx *server.Tx, name []byte) ([]byte, error) {
+func handleWhisper(tx *handlers.Tx, name []byte) ([]byte, error) {
 	caller, _ := tx.Member()
 	n, err := tx.Incr(string(name), 1)
 	return strconv.AppendInt(nil, n, 10), errors.Join(err, tx.To(caller.Tab).Push(fmt.Append(nil, string(name), " ", n)))
@@ -110,12 +110,12 @@ func (w *world) loadWhispers() (id string) {
 // TestPrivatePushesWhileAway: a member is cut off while its session gets more pushes than the outbox holds, and changes its
 // owner. The member is told of a gap only if a push of its own was among them.
 func TestPrivatePushesWhileAway(t *testing.T) {
-	install := func(_ *world, mux *server.Mux) {
-		mux.Handle("tab", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	install := func(_ *world, mux *handlers.Mux) {
+		mux.Handle("tab", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			caller, _ := tx.Member()
 			return []byte(caller.Tab), nil
 		})
-		mux.Handle("tell", func(tx *server.Tx, tab []byte) ([]byte, error) {
+		mux.Handle("tell", func(tx *handlers.Tx, tab []byte) ([]byte, error) {
 			n, err := tx.Incr("bob", 1)
 			return nil, errors.Join(err, tx.To(string(tab)).Push(fmt.Append(nil, "bob ", n)))
 		})

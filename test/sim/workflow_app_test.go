@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 const (
@@ -57,7 +57,7 @@ type commitRequest struct {
 }
 
 var (
-	workflowKey = server.Key[workflowState]("workflow")
+	workflowKey = handlers.Key[workflowState]("workflow")
 
 	// startWorkflow returns the record of the former run. It may be repeated.
 	startWorkflow  = baton.Method[startRequest, workflowRecord]("workflow.start")
@@ -69,20 +69,20 @@ var (
 // workflowApp is one node's application for workflows. Its task does what the model has drawn.
 type workflowApp struct {
 	model *workflowModel
-	task  server.TypedTask[int]
+	task  handlers.TypedTask[int]
 }
 
-func registerWorkflows(mux *server.Mux, model *workflowModel) {
+func registerWorkflows(mux *handlers.Mux, model *workflowModel) {
 	a := &workflowApp{model: model}
-	a.task = server.Task(mux, "workflow", a.run, a.handleResult,
-		server.TaskAttempts(workflowAttempts), server.TaskTimeout(workflowStepTime), server.TaskBackoff(100*time.Millisecond))
-	server.Handle(mux, startWorkflow, a.handleStart)
-	server.Handle(mux, cancelWorkflow, a.handleCancel)
-	server.Handle(mux, answerWorkflow, a.handleAnswer)
-	server.HandleInternal(mux, countCommit, a.handleCommit)
+	a.task = handlers.Task(mux, "workflow", a.run, a.handleResult,
+		handlers.TaskAttempts(workflowAttempts), handlers.TaskTimeout(workflowStepTime), handlers.TaskBackoff(100*time.Millisecond))
+	handlers.Handle(mux, startWorkflow, a.handleStart)
+	handlers.Handle(mux, cancelWorkflow, a.handleCancel)
+	handlers.Handle(mux, answerWorkflow, a.handleAnswer)
+	handlers.HandleInternal(mux, countCommit, a.handleCommit)
 }
 
-func (a *workflowApp) run(t *server.TaskCtx, id int) (struct{}, error) {
+func (a *workflowApp) run(t *handlers.TaskCtx, id int) (struct{}, error) {
 	r := a.model.findRun(id)
 	attempt := workflowAttempt{t, a.model, a.model.beginAttempt(r)}
 	for _, request := range r.requests {
@@ -94,7 +94,7 @@ func (a *workflowApp) run(t *server.TaskCtx, id int) (struct{}, error) {
 	return struct{}{}, nil
 }
 
-func updateWorkflow(tx *server.Tx, change func(*workflowState) error) error {
+func updateWorkflow(tx *handlers.Tx, change func(*workflowState) error) error {
 	state, err := workflowKey.Get(tx)
 	if err == nil {
 		err = change(&state)
@@ -105,7 +105,7 @@ func updateWorkflow(tx *server.Tx, change func(*workflowState) error) error {
 	return workflowKey.Set(tx, state)
 }
 
-func (a *workflowApp) handleStart(tx *server.Tx, req startRequest) (former workflowRecord, _ error) {
+func (a *workflowApp) handleStart(tx *handlers.Tx, req startRequest) (former workflowRecord, _ error) {
 	err := updateWorkflow(tx, func(s *workflowState) error {
 		if s.Present.Run >= req.Run {
 			former = s.Former
@@ -129,7 +129,7 @@ func (a *workflowApp) handleStart(tx *server.Tx, req startRequest) (former workf
 	return former, err
 }
 
-func (a *workflowApp) handleCancel(tx *server.Tx, run int) (struct{}, error) {
+func (a *workflowApp) handleCancel(tx *handlers.Tx, run int) (struct{}, error) {
 	return struct{}{}, updateWorkflow(tx, func(s *workflowState) error {
 		if s.Present.Run != run || !a.task.Cancel(tx) {
 			return nil
@@ -138,7 +138,7 @@ func (a *workflowApp) handleCancel(tx *server.Tx, run int) (struct{}, error) {
 	})
 }
 
-func (a *workflowApp) handleResult(tx *server.Tx, _ struct{}, failure error) error {
+func (a *workflowApp) handleResult(tx *handlers.Tx, _ struct{}, failure error) error {
 	return updateWorkflow(tx, func(s *workflowState) error {
 		select {
 		case a.model.findRun(s.Present.Run).ended <- struct{}{}:
@@ -152,7 +152,7 @@ func (a *workflowApp) handleResult(tx *server.Tx, _ struct{}, failure error) err
 	})
 }
 
-func (a *workflowApp) handleAnswer(tx *server.Tx, req answerRequest) (struct{}, error) {
+func (a *workflowApp) handleAnswer(tx *handlers.Tx, req answerRequest) (struct{}, error) {
 	state, err := workflowKey.Get(tx)
 	if err != nil {
 		return struct{}{}, err
@@ -163,7 +163,7 @@ func (a *workflowApp) handleAnswer(tx *server.Tx, req answerRequest) (struct{}, 
 	return struct{}{}, a.task.Resolve(tx, req.Name, req.Value)
 }
 
-func (a *workflowApp) handleCommit(tx *server.Tx, req commitRequest) (int, error) {
+func (a *workflowApp) handleCommit(tx *handlers.Tx, req commitRequest) (int, error) {
 	value := a.model.newValue()
 	err := updateWorkflow(tx, func(s *workflowState) error {
 		s.Present.Commits[req.Op]++
@@ -175,12 +175,12 @@ func (a *workflowApp) handleCommit(tx *server.Tx, req commitRequest) (int, error
 	return value, err
 }
 
-func (a *workflowApp) recordCancel(tx *server.Tx, record *workflowRecord) error {
+func (a *workflowApp) recordCancel(tx *handlers.Tx, record *workflowRecord) error {
 	record.IsCancelled = true
 	return a.recordJournal(tx, record)
 }
 
-func (a *workflowApp) recordJournal(tx *server.Tx, record *workflowRecord) error {
+func (a *workflowApp) recordJournal(tx *handlers.Tx, record *workflowRecord) error {
 	outcomes, err := a.task.Steps(tx)
 	record.Journal = map[string]journalEntry{}
 	for name, o := range outcomes {
@@ -196,7 +196,7 @@ func (a *workflowApp) recordJournal(tx *server.Tx, record *workflowRecord) error
 	return err
 }
 
-func (a *workflowApp) recordLeftovers(tx *server.Tx, record *workflowRecord) error {
+func (a *workflowApp) recordLeftovers(tx *handlers.Tx, record *workflowRecord) error {
 	outcomes, err := a.task.Steps(tx)
 	record.Leftovers = slices.AppendSeq(record.Leftovers, maps.Keys(outcomes))
 	return err
@@ -205,7 +205,7 @@ func (a *workflowApp) recordLeftovers(tx *server.Tx, record *workflowRecord) err
 // workflowAttempt is one attempt of a run. It tells the model each outcome that it gets, and goes on after a step has
 // failed.
 type workflowAttempt struct {
-	t               *server.TaskCtx
+	t               *handlers.TaskCtx
 	model           *workflowModel
 	isSecondVersion bool
 }
@@ -225,15 +225,15 @@ func (a workflowAttempt) perform(request []*op) {
 	case len(request) > 1:
 		a.performGroup(request)
 	case o.kind == opStep:
-		value, err := server.Step(a.t, a.nameOf(o), a.bodyOf(o))
+		value, err := handlers.Step(a.t, a.nameOf(o), a.bodyOf(o))
 		a.observe(o, strconv.Itoa(value), err)
 	case o.kind == opCommit:
-		value, err := server.Commit(a.t, a.nameOf(o), countCommit, commitRequest{Op: o.String(), Fails: o.failures > 0})
+		value, err := handlers.Commit(a.t, a.nameOf(o), countCommit, commitRequest{Op: o.String(), Fails: o.failures > 0})
 		a.observe(o, strconv.Itoa(value), err)
 	case o.kind == opSleep:
-		a.observe(o, outcomeTimeout, server.Sleep(a.t, o.name, o.duration))
+		a.observe(o, outcomeTimeout, handlers.Sleep(a.t, o.name, o.duration))
 	default:
-		value, ok, err := server.WaitFor[int](a.t, o.name, o.duration)
+		value, ok, err := handlers.WaitFor[int](a.t, o.name, o.duration)
 		outcome := outcomeTimeout
 		if ok {
 			outcome = strconv.Itoa(value)
@@ -244,11 +244,11 @@ func (a workflowAttempt) perform(request []*op) {
 
 func (a workflowAttempt) performGroup(group []*op) {
 	values := make([]int, len(group))
-	var steps []server.StepOfGroup
+	var steps []handlers.StepOfGroup
 	for i, o := range group {
-		steps = append(steps, server.GroupStep(a.nameOf(o), a.bodyOf(o), &values[i]))
+		steps = append(steps, handlers.GroupStep(a.nameOf(o), a.bodyOf(o), &values[i]))
 	}
-	err := server.All(a.t, steps...)
+	err := handlers.All(a.t, steps...)
 	firstFailed := slices.Index(values, 0)
 	for i, o := range group {
 		if values[i] != 0 {

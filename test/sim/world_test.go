@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -44,7 +45,7 @@ type world struct {
 	// configure, if set, changes the Config of each node.
 	configure func(*machine, *server.Config)
 	// install, if set, adds to the application of each node.
-	install   func(*world, *server.Mux)
+	install   func(*world, *handlers.Mux)
 	committed atomic.Pointer[func(m *machine, command, session string)] // see onCommit
 	// harmed is the machine whose disk was damaged, until the cluster is known to have recovered. Only nemeses use it.
 	harmed *machine

@@ -29,6 +29,18 @@ func TestClientLinksNoServer(t *testing.T) {
 	}
 }
 
+// TestHandlersLinkNoNode: a package of handlers, such as the example's chat, compiles without the parts of a node.
+func TestHandlersLinkNoNode(t *testing.T) {
+	t.Chdir(root)
+	out, err := exec.Command("go", "list", "-deps", "./handlers", "./cmd/node/chat").Output()
+	rig.Must(t, err)
+	for _, banned := range []string{module + "/server", "raft", "pebble", "redis", "cells"} {
+		if strings.Contains(string(out), banned) {
+			t.Errorf("handlers link %s", banned)
+		}
+	}
+}
+
 // TestGroupLinksNoStateMachine: the Raft group depends on neither sessions nor Redis keys,
 // not even indirectly.
 func TestGroupLinksNoStateMachine(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/checker"
-	"github.com/baton-cluster/baton/server"
 )
 
 // script is the argument of a stream, and its data. It says what the session does.
@@ -29,7 +29,7 @@ type script struct {
 // message is a message of either side.
 type message struct {
 	Number    uint64
-	NotBefore time.Time `json:",omitzero"` // until then the hook answers server.ErrLater
+	NotBefore time.Time `json:",omitzero"` // until then the hook answers handlers.ErrLater
 	Pad       string    `json:",omitempty"`
 }
 
@@ -49,7 +49,7 @@ type order struct {
 
 // page is a part of the accounts of a session's closed streams.
 type page struct {
-	Closed server.ListPage[account]
+	Closed handlers.ListPage[account]
 	Open   []string // the names of all streams whose close hook has not run
 }
 
@@ -59,40 +59,40 @@ var (
 	stream = baton.Stream[script, message, message]("talk")
 	audit  = baton.Method[int64, page]("talk.audit")
 	// closed has an account for each run of a close hook. Until then the account is a key.
-	closed = server.List[account]("talks")
+	closed = handlers.List[account]("talks")
 
 	errOnPurpose = errors.New("failed on purpose")
 )
 
-type side = *server.Stream[message]
+type side = *handlers.Stream[message]
 
 // Register adds the application to mux.
-func Register(mux *server.Mux) {
-	h := hooks{server.Task(mux, "talk.tokens", sendTokens, endTokens,
-		server.TaskAttempts(1000), server.TaskBackoff(10*time.Millisecond), server.TaskTimeout(time.Hour))}
-	server.HandleStream(mux, stream, server.StreamHooks[script, message, message]{
+func Register(mux *handlers.Mux) {
+	h := hooks{handlers.Task(mux, "talk.tokens", sendTokens, endTokens,
+		handlers.TaskAttempts(1000), handlers.TaskBackoff(10*time.Millisecond), handlers.TaskTimeout(time.Hour))}
+	handlers.HandleStream(mux, stream, handlers.StreamHooks[script, message, message]{
 		Open:    h.open,
 		Message: h.take,
 		End:     h.end,
 		Close:   h.close,
 	})
-	server.HandleRead(mux, audit, func(v *server.View, after int64) (p page, err error) {
+	handlers.HandleRead(mux, audit, func(v *handlers.View, after int64) (p page, err error) {
 		for key := range v.Scan(accountPrefix, "") {
 			p.Open = append(p.Open, strings.TrimPrefix(key, accountPrefix))
 		}
-		p.Closed, err = closed.Read(v, server.Span{After: after})
+		p.Closed, err = closed.Read(v, handlers.Span{After: after})
 		return p, err
 	})
 }
 
-type hooks struct{ tokens server.TypedTask[order] }
+type hooks struct{ tokens handlers.TypedTask[order] }
 
-func accountKey(name string) server.TypedKey[account] {
-	return server.Key[account](accountPrefix + name)
+func accountKey(name string) handlers.TypedKey[account] {
+	return handlers.Key[account](accountPrefix + name)
 }
 
 // update runs change on the account of a stream.
-func update(tx *server.Tx, s side, change func(script, *account) error) error {
+func update(tx *handlers.Tx, s side, change func(script, *account) error) error {
 	var sc script
 	if err := s.Data(&sc); err != nil {
 		return err
@@ -113,7 +113,7 @@ func update(tx *server.Tx, s side, change func(script, *account) error) error {
 	return err
 }
 
-func (h hooks) open(tx *server.Tx, s side, sc script) error {
+func (h hooks) open(tx *handlers.Tx, s side, sc script) error {
 	if err := s.SetData(sc); err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (h hooks) open(tx *server.Tx, s side, sc script) error {
 	})
 }
 
-func (h hooks) take(tx *server.Tx, s side, m message) error {
+func (h hooks) take(tx *handlers.Tx, s side, m message) error {
 	return update(tx, s, func(sc script, a *account) error {
 		a.Taken.Add(m.Number)
 		if a.FromTask {
@@ -140,14 +140,14 @@ func (h hooks) take(tx *server.Tx, s side, m message) error {
 		case m.Number == sc.FailAt:
 			return errOnPurpose
 		case time.Now().Before(m.NotBefore):
-			return server.ErrLater
+			return handlers.ErrLater
 		}
 		return err
 	})
 }
 
 // compareCheckpoint notes a fault unless the task's checkpoint is that of the last token in the stream (B4).
-func (h hooks) compareCheckpoint(tx *server.Tx, s side, a *account) error {
+func (h hooks) compareCheckpoint(tx *handlers.Tx, s side, a *account) error {
 	var last uint64
 	progress, err := h.tokens.WithKey(s.ID()).Progress(tx, &last)
 	if err == nil && progress.Running && s.Sent() < a.Due && last != s.Sent() {
@@ -156,7 +156,7 @@ func (h hooks) compareCheckpoint(tx *server.Tx, s side, a *account) error {
 	return err
 }
 
-func (h hooks) end(tx *server.Tx, s side) error {
+func (h hooks) end(tx *handlers.Tx, s side) error {
 	return update(tx, s, func(_ script, a *account) error {
 		a.Ends++
 		if a.FromTask {
@@ -166,7 +166,7 @@ func (h hooks) end(tx *server.Tx, s side) error {
 	})
 }
 
-func (h hooks) close(tx *server.Tx, s side, end server.StreamEnd) error {
+func (h hooks) close(tx *handlers.Tx, s side, end handlers.StreamEnd) error {
 	return update(tx, s, func(sc script, a *account) error {
 		a.Closes++
 		a.Reason, a.Sent = string(end.Reason), s.Sent()
@@ -186,7 +186,7 @@ func (h hooks) close(tx *server.Tx, s side, end server.StreamEnd) error {
 }
 
 // sendTokens sends each token with its number as the checkpoint.
-func sendTokens(t *server.TaskCtx, o order) (struct{}, error) {
+func sendTokens(t *handlers.TaskCtx, o order) (struct{}, error) {
 	var last uint64
 	_, err := t.Resume(&last)
 	pad := strings.Repeat("t", o.Script.PadBytes)
@@ -195,14 +195,14 @@ func sendTokens(t *server.TaskCtx, o order) (struct{}, error) {
 			return struct{}{}, errOnPurpose
 		}
 		if err = sleep(t, o.Script.Gap); err == nil {
-			err = server.TaskStream(t, stream, o.Stream).Send(message{Number: n, Pad: pad}, n)
+			err = handlers.TaskStream(t, stream, o.Stream).Send(message{Number: n, Pad: pad}, n)
 		}
 	}
 	return struct{}{}, err
 }
 
-func endTokens(tx *server.Tx, _ struct{}, err error) error {
-	s, open := server.FindStream(tx, stream, tx.TaskKey())
+func endTokens(tx *handlers.Tx, _ struct{}, err error) error {
+	s, open := handlers.FindStream(tx, stream, tx.TaskKey())
 	switch {
 	case !open:
 		return nil

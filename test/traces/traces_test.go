@@ -16,8 +16,8 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cli"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -26,12 +26,12 @@ func TestMain(m *testing.M) {
 	if len(os.Args) < 2 || strings.HasPrefix(os.Args[1], "-") {
 		os.Exit(m.Run())
 	}
-	mux := server.NewMux()
-	work := server.Task(mux, "work", func(*server.TaskCtx, int) (int, error) { return 0, nil }, func(tx *server.Tx, _ int, _ error) error {
+	mux := handlers.NewMux()
+	work := handlers.Task(mux, "work", func(*handlers.TaskCtx, int) (int, error) { return 0, nil }, func(tx *handlers.Tx, _ int, _ error) error {
 		return tx.Send(tx.Session(), "note", nil)
 	})
-	mux.Handle("order", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, work.Start(tx, 0) })
-	mux.Handle("note", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
+	mux.Handle("order", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, work.Start(tx, 0) })
+	mux.Handle("note", func(*handlers.Tx, []byte) ([]byte, error) { return nil, nil })
 	cli.Main(mux)
 }
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 var (
@@ -36,20 +36,20 @@ type conversation struct {
 const tokenEvery = 80 * time.Millisecond
 
 // usage counts what a session is billed for, by unit. The key-value methods cannot change a collection.
-var usage = server.Map[uint64]("usage")
+var usage = handlers.Map[uint64]("usage")
 
 // Handle adds the application to mux. worker is the name of this node.
-func Handle(mux *server.Mux, worker string) {
-	answer := server.Task(mux, "answer", model{worker}.answer, endAnswer)
-	server.HandleStream(mux, Stream, server.StreamHooks[struct{}, string, Token]{
-		Message: func(tx *server.Tx, s *server.Stream[Token], prompt string) error {
+func Handle(mux *handlers.Mux, worker string) {
+	answer := handlers.Task(mux, "answer", model{worker}.answer, endAnswer)
+	handlers.HandleStream(mux, Stream, handlers.StreamHooks[struct{}, string, Token]{
+		Message: func(tx *handlers.Tx, s *handlers.Stream[Token], prompt string) error {
 			err := answer.WithKey(s.ID()).Start(tx, prompt)
 			if baton.CodeOf(err) == baton.CodeTaskRunning {
-				return server.ErrLater // one answer at a time
+				return handlers.ErrLater // one answer at a time
 			}
 			return err
 		},
-		End: func(tx *server.Tx, s *server.Stream[Token]) error {
+		End: func(tx *handlers.Tx, s *handlers.Stream[Token]) error {
 			progress, err := answer.WithKey(s.ID()).Progress(tx, nil)
 			switch {
 			case err != nil:
@@ -59,12 +59,12 @@ func Handle(mux *server.Mux, worker string) {
 			}
 			return s.Close()
 		},
-		Close: func(tx *server.Tx, s *server.Stream[Token], _ server.StreamEnd) error {
+		Close: func(tx *handlers.Tx, s *handlers.Stream[Token], _ handlers.StreamEnd) error {
 			answer.WithKey(s.ID()).Cancel(tx) // the client may have left during an answer
 			return bill(tx, s)
 		},
 	})
-	server.HandleRead(mux, Billed, func(v *server.View, _ struct{}) (uint64, error) {
+	handlers.HandleRead(mux, Billed, func(v *handlers.View, _ struct{}) (uint64, error) {
 		tokens, _, err := usage.Get(v, "tokens")
 		return tokens, err
 	})
@@ -75,12 +75,12 @@ type model struct{ worker string }
 
 // answer is the task that sends the answer to a prompt. Its key is the id of the stream, and its checkpoint is the number
 // of tokens that it has sent. If its node is lost, the next attempt continues on another node, after the last committed token.
-func (m model) answer(t *server.TaskCtx, prompt string) (struct{}, error) {
+func (m model) answer(t *handlers.TaskCtx, prompt string) (struct{}, error) {
 	var sent int
 	if _, err := t.Resume(&sent); err != nil {
 		return struct{}{}, err
 	}
-	stream := server.TaskStream(t, Stream, t.Key())
+	stream := handlers.TaskStream(t, Stream, t.Key())
 	for _, word := range strings.Fields(prompt)[sent:] {
 		select {
 		case <-time.After(tokenEvery):
@@ -97,8 +97,8 @@ func (m model) answer(t *server.TaskCtx, prompt string) (struct{}, error) {
 
 // endAnswer is the result handler of the task. If the task has failed for good, the client gets that failure. After the
 // last answer it gets a clean end.
-func endAnswer(tx *server.Tx, _ struct{}, failure error) error {
-	s, isOpen := server.FindStream(tx, Stream, tx.TaskKey())
+func endAnswer(tx *handlers.Tx, _ struct{}, failure error) error {
+	s, isOpen := handlers.FindStream(tx, Stream, tx.TaskKey())
 	if !isOpen {
 		return nil
 	}
@@ -113,7 +113,7 @@ func endAnswer(tx *server.Tx, _ struct{}, failure error) error {
 }
 
 // bill adds a stream's tokens to the session's usage. It runs once for each stream, however the stream has ended.
-func bill(tx *server.Tx, s *server.Stream[Token]) error {
+func bill(tx *handlers.Tx, s *handlers.Stream[Token]) error {
 	tokens, _, err := usage.Get(tx, "tokens")
 	if err != nil {
 		return err

@@ -7,11 +7,11 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/cmd/node/chat"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
-func newMux() *server.Mux {
-	mux := server.NewMux()
+func newMux() *handlers.Mux {
+	mux := handlers.NewMux()
 	chat.Handle(mux, "test")
 	return mux
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
@@ -45,22 +46,22 @@ type cluster struct {
 	succeeded map[string]bool // by operation id
 }
 
-func (c *cluster) newMux() *server.Mux {
-	mux := server.KV()
-	mux.Handle("add", func(tx *server.Tx, _ []byte) ([]byte, error) {
+func (c *cluster) newMux() *handlers.Mux {
+	mux := handlers.KV()
+	mux.Handle("add", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		n, err := tx.Incr("n", 1)
 		reply := strconv.AppendInt(nil, n, 10)
 		return reply, errors.Join(err, tx.Push(append([]byte("count\n"), reply...)))
 	})
-	mux.Handle("whoami", func(tx *server.Tx, _ []byte) ([]byte, error) { return json.Marshal(tx.Identity().Name) })
-	mux.Handle("bytes", func(*server.Tx, []byte) ([]byte, error) { return []byte{0xff}, nil })
-	mux.Handle("refuse", func(*server.Tx, []byte) ([]byte, error) { return nil, baton.AppError("sold_out", "no tea") })
-	mux.Handle("fail", func(*server.Tx, []byte) ([]byte, error) { return nil, errors.New("broken") })
-	mux.Handle("finish", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	mux.Handle("whoami", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return json.Marshal(tx.Identity().Name) })
+	mux.Handle("bytes", func(*handlers.Tx, []byte) ([]byte, error) { return []byte{0xff}, nil })
+	mux.Handle("refuse", func(*handlers.Tx, []byte) ([]byte, error) { return nil, baton.AppError("sold_out", "no tea") })
+	mux.Handle("fail", func(*handlers.Tx, []byte) ([]byte, error) { return nil, errors.New("broken") })
+	mux.Handle("finish", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		return nil, errors.Join(tx.Push([]byte("bye")), tx.Destroy())
 	})
-	mux.HandleInternal("secret", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
-	mux.Handle("block", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	mux.HandleInternal("secret", func(*handlers.Tx, []byte) ([]byte, error) { return nil, nil })
+	mux.Handle("block", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		select {
 		case c.blocked <- struct{}{}:
 			<-c.release
@@ -68,7 +69,7 @@ func (c *cluster) newMux() *server.Mux {
 		}
 		return nil, nil
 	})
-	mux.HandleRead("wait", func(v *server.View, _ []byte) ([]byte, error) {
+	mux.HandleRead("wait", func(v *handlers.View, _ []byte) ([]byte, error) {
 		c.waiting.Add(1)
 		defer c.waiting.Add(-1)
 		<-v.Context().Done()
@@ -79,11 +80,11 @@ func (c *cluster) newMux() *server.Mux {
 }
 
 // authorize takes the credentials as the user's name. Anonymous pages open no sessions.
-func authorize(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+func authorize(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 	if len(r.Credentials) == 0 && !r.Resume {
-		return server.Identity{}, errors.New("log in first")
+		return handlers.Identity{}, errors.New("log in first")
 	}
-	return server.Identity{Name: string(r.Credentials)}, nil
+	return handlers.Identity{Name: string(r.Credentials)}, nil
 }
 
 func startCluster(t *testing.T, size int) *cluster {

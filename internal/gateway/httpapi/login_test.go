@@ -10,15 +10,15 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
 // handleLogins lets Ada open the sessions doc:*, and admits all users but those that the method ban has expelled.
-func handleLogins(mux *server.Mux) {
-	mux.HandleType("doc:", server.SessionType{
+func handleLogins(mux *handlers.Mux) {
+	mux.HandleType("doc:", handlers.SessionType{
 		TTL: time.Hour,
-		Authorize: func(v *server.View, l server.Login) (baton.Permission, error) {
+		Authorize: func(v *handlers.View, l handlers.Login) (baton.Permission, error) {
 			switch _, banned := v.Get("banned " + l.User); {
 			case banned:
 				return 0, nil
@@ -33,16 +33,16 @@ func handleLogins(mux *server.Mux) {
 			}
 			return baton.PermitCall, nil
 		},
-		AuthorizeOpen: func(_ context.Context, l server.Login) (bool, error) {
+		AuthorizeOpen: func(_ context.Context, l handlers.Login) (bool, error) {
 			return l.User == "ada", nil
 		},
 	})
-	mux.Handle("relist", func(tx *server.Tx, input []byte) ([]byte, error) {
-		var l server.Listing
+	mux.Handle("relist", func(tx *handlers.Tx, input []byte) ([]byte, error) {
+		var l handlers.Listing
 		err := json.Unmarshal(input, &l)
 		return nil, errors.Join(err, tx.SetListing(l))
 	})
-	mux.Handle("ban", func(tx *server.Tx, _ []byte) ([]byte, error) {
+	mux.Handle("ban", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 		return nil, errors.Join(tx.Put("banned eve", nil), tx.Expel("eve"), tx.Push([]byte("confidential")))
 	})
 }

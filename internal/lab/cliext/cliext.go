@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 // Commands returns further commands, by the title of their group in the help. It is nil unless a program has set it
@@ -16,7 +16,7 @@ import (
 var Commands func(Console) map[string][]*cobra.Command
 
 // DemoMux returns the handlers that "start --app demo" runs on the node with the given name. It is set together with Commands.
-var DemoMux func(node string) *server.Mux
+var DemoMux func(node string) *handlers.Mux
 
 // Console gives a command the output, the flags and the exit codes that all commands share.
 type Console interface {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cmd/node/chat"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/server"
 )
 
 const (
@@ -20,8 +20,8 @@ const (
 
 // NewMux returns the handlers of the demo's node with the given name: the key-value methods for the load, and the
 // application of cmd/node for the stream.
-func NewMux(node string) *server.Mux {
-	mux := server.KV()
+func NewMux(node string) *handlers.Mux {
+	mux := handlers.KV()
 	chat.Handle(mux, node)
 	return mux
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/internal/worker/room"
 )
 
 // gate holds back alarms and tasks until the test asks for them. To the worker, held work looks like work whose app is
@@ -118,15 +117,6 @@ func plant(tx *handler.Tx, payload []byte) error {
 	}
 	return tx.Put(app.VersionKey, strconv.AppendUint(nil, uint64(planted.Version), 10))
 }
-
-// signalHandlers implements room.Handlers for a node whose own application has no signals.
-type signalHandlers struct{ *app.Pool }
-
-func (s signalHandlers) Route(session, name string, payload []byte) (room.Route, error) {
-	return s.RouteSignal(session, name, payload)
-}
-
-func (signalHandlers) Handle(*room.Room, *wire.Signal) {}
 
 // appsClock is the clock of the pool of apps. Its wall time is that of the kit's process, whose clock does not follow
 // the virtual time. So an alarm that a handler sets for "now plus an hour" is due in an hour, also after an advance.

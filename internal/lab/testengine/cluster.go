@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/memcluster"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -112,9 +113,10 @@ func (c *cluster) newApplication(n *memcluster.Node) memcluster.Application {
 			return n.Backend.Call(ctx, session, method, payload)
 		},
 	})
-	router := app.Router{Application: muxparts.Of(server.KV()).App, Pool: c.pool}
+	builtin := muxparts.Of(handlers.KV(), slog.Default())
+	router := app.Router{Application: builtin.App, Pool: c.pool}
 	return memcluster.Application{
-		Parts: muxparts.Parts{App: application{router, c.gate, c.postponed, c.journal}, Signals: signalHandlers{c.pool}},
+		Parts: muxparts.Parts{App: application{router, c.gate, c.postponed, c.journal}, Signals: app.SignalRouter{Pool: c.pool, Own: builtin.Signals}},
 		Apps:  gatedTasks{c.pool, func(session, name string) bool { return c.mayRunTask(c.journal.row(session), name) }},
 	}
 }

@@ -51,7 +51,7 @@ type AuthRequest struct {
 	IdentityTag string
 }
 
-// Identity has the fields of server.Identity, which documents them.
+// Identity has the fields of handlers.Identity, which documents them.
 type Identity struct {
 	Name       string
 	Permission baton.Permission

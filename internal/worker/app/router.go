@@ -7,6 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -162,3 +163,20 @@ func (r Router) mayBeOfApp(session, method string) (ok bool) {
 	r.Pool.cfg.View(func(st *store.Reader) { ok = st.HasHadApp(session) })
 	return ok
 }
+
+// SignalRouter implements room.Handlers for a node with apps. The node's own signals come before those of the apps.
+type SignalRouter struct {
+	*Pool
+	Own room.Handlers
+}
+
+// Route implements room.Handlers.
+func (r SignalRouter) Route(session, name string, payload []byte) (room.Route, error) {
+	if route, err := r.Own.Route(session, name, payload); route != room.Refused {
+		return route, err
+	}
+	return r.RouteSignal(session, name, payload)
+}
+
+// Handle implements room.Handlers.
+func (r SignalRouter) Handle(in *room.Room, signal *wire.Signal) { r.Own.Handle(in, signal) }

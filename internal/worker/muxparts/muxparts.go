@@ -1,8 +1,10 @@
-// Package muxparts gives package batontest the parts of a server.Mux that a node runs, without
-// adding them to the public API of package server.
+// Package muxparts gives packages server and batontest the parts of a handlers.Mux that a node runs, without
+// adding them to the public API of package handlers.
 package muxparts
 
 import (
+	"log/slog"
+
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/task"
@@ -13,8 +15,10 @@ type Parts struct {
 	App     handler.Application
 	Signals room.Handlers
 	Tasks   map[string]*task.Definition
+	// StateVersion is the version of the state that the handlers write.
+	StateVersion uint32
 }
 
-// Of returns the parts of its argument, which must be a *server.Mux. Package server sets this variable in its
-// initialization.
-var Of func(mux any) Parts
+// Of returns the parts of mux, which must be a *handlers.Mux. The panics of signal handlers go to log. Package handlers
+// sets this variable in its initialization.
+var Of func(mux any, log *slog.Logger) Parts

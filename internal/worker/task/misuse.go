@@ -14,10 +14,10 @@ type examples struct{ group, race, await, use string }
 
 var examplesByLanguage = map[string]examples{
 	"go": {
-		group: `server.All(t, server.GroupStep("a", a, &x), server.GroupStep("b", b, &y))`,
-		race:  `v, ok, err := server.WaitFor[T](t, "name", timeout)`,
-		await: `v, err := server.Step(t, "name", run); if err != nil { return err }`,
-		use:   `server.Step(t, "load", func(context.Context, string) (T, error) { return key.Get(t) }), or server.Commit for a call`,
+		group: `handlers.All(t, handlers.GroupStep("a", a, &x), handlers.GroupStep("b", b, &y))`,
+		race:  `v, ok, err := handlers.WaitFor[T](t, "name", timeout)`,
+		await: `v, err := handlers.Step(t, "name", run); if err != nil { return err }`,
+		use:   `handlers.Step(t, "load", func(context.Context, string) (T, error) { return key.Get(t) }), or handlers.Commit for a call`,
 	},
 	"python": {
 		group: `await t.all({"a": a, "b": b})`,

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/bench/counter"
 	"github.com/baton-cluster/baton/test/bench/nodes"
 )
@@ -45,12 +45,12 @@ func listBenchmarks() (names []string) {
 const hashRounds = 10_000
 
 // newApp returns the nodes' handlers.
-func newApp() *server.Mux {
-	mux := server.NewMux()
-	server.Handle(mux, baton.Method[int64, int64]("count"), func(tx *server.Tx, amount int64) (int64, error) {
+func newApp() *handlers.Mux {
+	mux := handlers.NewMux()
+	handlers.Handle(mux, baton.Method[int64, int64]("count"), func(tx *handlers.Tx, amount int64) (int64, error) {
 		return tx.Incr("count", amount)
 	})
-	server.Handle(mux, baton.Method[int64, int64]("hash"), func(tx *server.Tx, amount int64) (int64, error) {
+	handlers.Handle(mux, baton.Method[int64, int64]("hash"), func(tx *handlers.Tx, amount int64) (int64, error) {
 		var sum [sha256.Size]byte
 		for range hashRounds {
 			sum = sha256.Sum256(sum[:])

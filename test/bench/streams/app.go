@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 )
 
 var (
@@ -15,23 +15,23 @@ var (
 )
 
 // newApp returns the nodes' handlers. The call and the echo do the same work.
-func newApp() *server.Mux {
-	mux := server.NewMux()
-	server.Handle(mux, echoCall, func(tx *server.Tx, text string) (string, error) {
+func newApp() *handlers.Mux {
+	mux := handlers.NewMux()
+	handlers.Handle(mux, echoCall, func(tx *handlers.Tx, text string) (string, error) {
 		_, err := tx.Incr("count", 1)
 		return text, err
 	})
-	server.HandleStream(mux, echoStream, server.StreamHooks[struct{}, string, string]{
-		Message: func(tx *server.Tx, s *server.Stream[string], text string) error {
+	handlers.HandleStream(mux, echoStream, handlers.StreamHooks[struct{}, string, string]{
+		Message: func(tx *handlers.Tx, s *handlers.Stream[string], text string) error {
 			if _, err := tx.Incr("count", 1); err != nil {
 				return err
 			}
 			return s.Send(text)
 		},
 	})
-	tokens := server.Task(mux, "tokens", sendTokens, func(*server.Tx, struct{}, error) error { return nil })
-	server.HandleStream(mux, tokenStream, server.StreamHooks[time.Duration, string, string]{
-		Open: func(tx *server.Tx, s *server.Stream[string], interval time.Duration) error {
+	tokens := handlers.Task(mux, "tokens", sendTokens, func(*handlers.Tx, struct{}, error) error { return nil })
+	handlers.HandleStream(mux, tokenStream, handlers.StreamHooks[time.Duration, string, string]{
+		Open: func(tx *handlers.Tx, s *handlers.Stream[string], interval time.Duration) error {
 			return tokens.WithKey(s.ID()).Start(tx, interval)
 		},
 	})
@@ -39,10 +39,10 @@ func newApp() *server.Mux {
 }
 
 // sendTokens sends to the stream that is the task's key, until that closes.
-func sendTokens(t *server.TaskCtx, interval time.Duration) (struct{}, error) {
+func sendTokens(t *handlers.TaskCtx, interval time.Duration) (struct{}, error) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	stream := server.TaskStream(t, tokenStream, t.Key())
+	stream := handlers.TaskStream(t, tokenStream, t.Key())
 	var sent int
 	_, err := t.Resume(&sent)
 	for err == nil {

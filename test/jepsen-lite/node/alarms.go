@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 )
 
@@ -14,7 +14,7 @@ const ranPrefix = "ran/"
 
 // remind sets an alarm. Its payload is when it is due by the machine's clock, which has no
 // faults.
-func remind(tx *server.Tx, payload []byte) ([]byte, error) {
+func remind(tx *handlers.Tx, payload []byte) ([]byte, error) {
 	var r control.Reminder
 	if err := r.Decode(payload); err != nil {
 		return nil, err
@@ -23,7 +23,7 @@ func remind(tx *server.Tx, payload []byte) ([]byte, error) {
 }
 
 // remember adds how late an alarm is, each time that it takes effect.
-func remember(tx *server.Tx, name string, payload []byte) error {
+func remember(tx *handlers.Tx, name string, payload []byte) error {
 	due, err := strconv.ParseInt(string(payload), 10, 64)
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func remember(tx *server.Tx, name string, payload []byte) error {
 }
 
 // reminded returns the alarms that have run, one a line.
-func reminded(v *server.View, _ []byte) (out []byte, err error) {
+func reminded(v *handlers.View, _ []byte) (out []byte, err error) {
 	for name, late := range v.Scan(ranPrefix, "") {
 		out = fmt.Appendf(out, "%s%s\n", name[len(ranPrefix):], late)
 	}

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
@@ -17,15 +18,15 @@ func reportEvents(cfg *server.Config, socket string) {
 	cfg.Log = slog.New(commitReporter{cfg.Log.Handler(), send})
 
 	var frozen sync.Map
-	server.HandleLiveState(cfg.Mux, server.LiveHooks[[]byte]{
-		Freeze: func(session string, _ server.Fence) ([]byte, error) {
+	handlers.HandleLiveState(cfg.Mux, handlers.LiveHooks[[]byte]{
+		Freeze: func(session string, _ handlers.Fence) ([]byte, error) {
 			frozen.Store(session, true)
 			return []byte(session), nil
 		},
 		Resume: func(session string, _ uint64, _ []byte, _ bool) { frozen.Delete(session) },
 	})
-	cfg.Mux.OnEnd(func(session string, why server.EndReason) {
-		if _, ok := frozen.LoadAndDelete(session); !ok && (why == server.EndMoved || why == server.EndLost) {
+	cfg.Mux.OnEnd(func(session string, why handlers.EndReason) {
+		if _, ok := frozen.LoadAndDelete(session); !ok && (why == handlers.EndMoved || why == handlers.EndLost) {
 			send(control.Unfrozen, session)
 		}
 	})

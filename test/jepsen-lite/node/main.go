@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
@@ -101,8 +102,8 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	cfg.Profile, cfg.Version = "local", "jepsen"
 	cfg.Web = &server.Web{}
 	cfg.Mux, cfg.Clock, cfg.Disk = app(), newClock(s), disk{s}
-	cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
-		return server.Identity{Name: string(r.Credentials)}, nil
+	cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
+		return handlers.Identity{Name: string(r.Credentials)}, nil
 	}
 	if cfg.RedisAddr != "" {
 		cfg.RedisPassword = control.RedisPassword

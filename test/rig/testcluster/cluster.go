@@ -15,6 +15,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -27,8 +28,8 @@ type Options struct {
 	Processes bool
 	// Size is the number of nodes that [Start] starts. The default is 3.
 	Size int
-	// Mux returns the handlers of one node. The default is [server.KV].
-	Mux func() *server.Mux
+	// Mux returns the handlers of one node. The default is [handlers.KV].
+	Mux func() *handlers.Mux
 	// Edit changes the configuration of node i each time that the node is opened.
 	Edit func(i int, cfg *server.Config)
 }
@@ -67,7 +68,7 @@ func Start(t testing.TB, opts Options) *Cluster {
 func New(t testing.TB, opts Options) *Cluster {
 	t.Helper()
 	if opts.Mux == nil {
-		opts.Mux = server.KV
+		opts.Mux = handlers.KV
 	}
 	c := &Cluster{Options: opts, Dir: t.TempDir(), t: t}
 	c.authority = filepath.Join(c.Dir, "pki")

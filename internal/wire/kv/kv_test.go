@@ -1,4 +1,4 @@
-package server
+package kv_test
 
 import (
 	"bytes"

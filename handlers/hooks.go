@@ -1,4 +1,4 @@
-package server
+package handlers
 
 import "github.com/baton-cluster/baton/internal/worker/handler"
 
@@ -36,7 +36,7 @@ func (m *Mux) OnUndeliverable(hook func(tx *Tx, msg Message, err error) error) {
 type Member struct {
 	// ID is Identity, with another ~ in front if that begins with ~. For a client without an identity it is the id of its tab.
 	ID string
-	// Identity is the Name that Config.Authorize returned.
+	// Identity is the Name that server.Config.Authorize returned.
 	Identity string
 }
 

@@ -1,4 +1,4 @@
-package server
+package handlers
 
 // SetStateVersion declares the version of the state that the handlers read and write. The default is 0.
 // Raise it only for a change that older builds cannot read: builds with equal state versions share

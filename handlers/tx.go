@@ -1,4 +1,4 @@
-package server
+package handlers
 
 import (
 	"context"
@@ -51,7 +51,7 @@ func (tx *Tx) lookup(key string) ([]byte, bool, error) {
 // Session returns the session's id.
 func (tx *Tx) Session() string { return tx.tx.Session() }
 
-// Identity returns the name that Config.Authorize returned for the client that calls; the other
+// Identity returns the name that server.Config.Authorize returned for the client that calls; the other
 // fields are zero. For alarms, messages, tasks and calls from nodes it is the name that opened the session.
 func (tx *Tx) Identity() Identity { return Identity{Name: tx.tx.Fence().Identity} }
 
@@ -59,7 +59,7 @@ func (tx *Tx) Identity() Identity { return Identity{Name: tx.tx.Fence().Identity
 func (tx *Tx) Fence() Fence { return Fence(tx.tx.Fence()) }
 
 // Context returns a context that ends when the caller cancels, when the
-// caller's deadline or Config.HandlerTimeout passes, when this node stops or loses the
+// caller's deadline or server.Config.HandlerTimeout passes, when this node stops or loses the
 // session, and when the handler has returned. In the first two cases the handler's reply and
 // writes are dropped.
 func (tx *Tx) Context() context.Context { return tx.tx.Context() }
@@ -135,13 +135,13 @@ func (tx *Tx) Send(session, method string, payload []byte) error {
 
 // NewSession describes the session that a message opens.
 type NewSession struct {
-	// Identity is that of [SessionOptions].
+	// Identity is that of server.SessionOptions.
 	Identity string
 }
 
 // Opening returns a Sender whose messages open their receiver if it does not exist, unless its id is a generated one:
 //
-//	err := Seat.Send(tx.Opening(server.NewSession{}), "table:7", players)
+//	err := Seat.Send(tx.Opening(handlers.NewSession{}), "table:7", players)
 //
 // The new session is shared, and has the TTL of its [SessionType], or an hour without one. It has no secret, so users reach
 // it by their logins. If a quota or a budget has no room for it, the message returns to the hook of [Mux.OnUndeliverable].
@@ -204,7 +204,7 @@ func (v *View) Members() []Member { return membersOf(v.v) }
 // Session returns the session's id.
 func (v *View) Session() string { return v.v.Session() }
 
-// Identity returns the name that Config.Authorize returned for the client or listener that queries.
+// Identity returns the name that server.Config.Authorize returned for the client or listener that queries.
 func (v *View) Identity() Identity { return Identity{Name: v.v.Fence().Identity} }
 
 // Fence returns the query's fencing token and idempotency key.

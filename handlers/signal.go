@@ -1,4 +1,4 @@
-package server
+package handlers
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
-	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/room"
 )
@@ -70,21 +69,18 @@ func (tx *Tx) SendSignalTo(id, name string, payload []byte) error {
 	return tx.tx.SendSignal(id, name, payload)
 }
 
-// signalHandlers implements room.Handlers. The node's own names come before those of apps.
+// signalHandlers implements room.Handlers. A Mux keeps no memory for rooms, so the hooks for that do nothing.
 type signalHandlers struct {
-	mux  *Mux
-	apps *app.Pool // nil without a web port
-	log  *slog.Logger
+	mux *Mux
+	log *slog.Logger
 }
 
-func (s signalHandlers) Route(session, name string, payload []byte) (room.Route, error) {
+func (s signalHandlers) Route(_, name string, _ []byte) (room.Route, error) {
 	switch h, ok := s.mux.signals[name]; {
 	case h != nil:
 		return room.ToNode, nil
 	case ok:
 		return room.ToMembers, nil
-	case s.apps != nil:
-		return s.apps.RouteSignal(session, name, payload)
 	}
 	return room.Refused, nil
 }
@@ -102,21 +98,10 @@ func (s signalHandlers) Handle(r *room.Room, signal *wire.Signal) {
 	)
 }
 
-func (s signalHandlers) Occupied(r *room.Room) {
-	if s.apps != nil {
-		s.apps.Occupied(r)
-	}
+func (signalHandlers) Occupied(*room.Room) {}
+
+func (signalHandlers) Suspend(context.Context, string) (resume func(), err error) {
+	return func() {}, nil
 }
 
-func (s signalHandlers) Suspend(ctx context.Context, session string) (resume func(), err error) {
-	if s.apps == nil {
-		return func() {}, nil
-	}
-	return s.apps.Suspend(ctx, session)
-}
-
-func (s signalHandlers) Release(session string, epoch uint64, hasEnded bool) {
-	if s.apps != nil {
-		s.apps.Release(session, epoch, hasEnded)
-	}
-}
+func (signalHandlers) Release(string, uint64, bool) {}

@@ -1,4 +1,4 @@
-package server
+package handlers
 
 import (
 	"context"
@@ -84,7 +84,7 @@ type Middleware func(next Invoker) Invoker
 //
 // Like a handler, middleware may run again for a request whose node died, and does not run for a
 // repeated request whose reply is cached. It does not see unknown methods, calls that lack the
-// permission, or [Node.Push].
+// permission, or server.Node.Push.
 func (m *Mux) Use(middleware ...Middleware) {
 	m.middleware = append(m.middleware, middleware...)
 	m.invoke = m.dispatch

@@ -1,13 +1,11 @@
-package server
+package handlers
 
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/codec"
 	"github.com/baton-cluster/baton/internal/wire/topic"
@@ -26,7 +24,7 @@ type TypedTask[In any] struct {
 // run does the work, on its own goroutine. It blocks neither the session's calls nor its moves, and
 // reads the session's keys and items through t. It runs at least once: again after an error, a panic, a timeout,
 // or the loss of its node, until an attempt succeeds or the attempts are used up. A node that shuts
-// down lets its attempts finish for Config.TaskGrace.
+// down lets its attempts finish for server.Config.TaskGrace.
 //
 // A task that uses [Step] or [WaitFor] is a workflow: it keeps its progress, and can wait for days.
 //
@@ -279,22 +277,4 @@ func (m *Mux) taskDefinitions() map[string]*task.Definition {
 		}}
 	}
 	return all
-}
-
-// awaitTasks waits until a node's attempts have ended, for at most grace.
-func awaitTasks(ctx context.Context, tasks *task.Runner, grace time.Duration, clock env.Clock, log *slog.Logger) {
-	tasks.Drain()
-	running := tasks.Stats().Running
-	if running == 0 {
-		return
-	}
-	log.Info("waiting for tasks to finish", "tasks", running, "for", max(grace, 0))
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer clock.AfterFunc(grace, cancel).Stop()
-	select {
-	case <-tasks.Idle():
-	case <-ctx.Done():
-		log.Warn("tasks are cut off, and continue on other nodes from their checkpoints", "tasks", tasks.Stats().Running)
-	}
 }

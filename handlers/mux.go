@@ -1,4 +1,4 @@
-package server
+package handlers
 
 import (
 	"fmt"
@@ -48,7 +48,7 @@ type method struct {
 //
 // A session's handlers run one at a time. A handler that blocks should
 // therefore return when the Context of tx ends, which it does after
-// Config.HandlerTimeout at the latest. Slow work belongs in a [Task].
+// server.Config.HandlerTimeout at the latest. Slow work belongs in a [Task].
 type Handler func(tx *Tx, payload []byte) ([]byte, error)
 
 // ReadHandler runs one query. It cannot write, and may run concurrently with
@@ -81,8 +81,8 @@ func (m *Mux) Handle(name string, h Handler) {
 }
 
 // HandleInternal registers a method for the back end, which calls it with
-// [Node.Call] or [Tx.Send]. Clients get
-// PERMISSION_DENIED, unless Config.Authorize has granted them
+// server.Node.Call or [Tx.Send]. Clients get
+// PERMISSION_DENIED, unless server.Config.Authorize has granted them
 // [baton.PermitInternal].
 func (m *Mux) HandleInternal(name string, h Handler) {
 	m.register(name, &method{Method: handler.Method{Kind: handler.MethodWrite, Internal: true}, write: h})
@@ -117,7 +117,7 @@ func (m *Mux) OnAlarm(h func(tx *Tx, name string, payload []byte) error) {
 //
 //   - [EndClosed] and [EndExpired]: the session is over.
 //   - [EndMoved]: the session moved to another node as planned, after [LiveHooks].Freeze.
-//   - [EndAsleep]: the session was idle, and sleeps; see [Config.SleepAfter].
+//   - [EndAsleep]: the session was idle, and sleeps; see server.Config.SleepAfter.
 //   - [EndLost]: the cluster took the session from this node, because the node seemed dead
 //     or was cut off. A handler whose Context has ended may still run.
 //   - [EndStopped]: this node stops, and no other node had taken the session.

@@ -1,0 +1,32 @@
+package handlers
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/baton-cluster/baton"
+)
+
+// Identity describes an authorized client. server.Config.Authorize returns it, and
+// handlers get its Name: see [Tx.Identity].
+type Identity struct {
+	// Name is, for example, a user's id: up to 256 bytes of UTF-8. Empty: the client is anonymous.
+	// A session that was opened with a name, and is not shared, can be resumed only with that name.
+	Name string
+	// Permission is the client's highest permission. The default, 0, is the
+	// permission of its secret, except that a session opened with a name can be
+	// closed only with that name.
+	Permission baton.Permission
+	// IssuedAt is when the credentials were issued, for example at a login. After
+	// a revocation (server.Access.Disconnect) only credentials issued later are
+	// accepted. If IssuedAt is zero, a revoked user is refused until the
+	// revocation is lifted.
+	IssuedAt time.Time
+	// Expires is when the client must present credentials again. Zero: never. The node ends the
+	// client's connection then, and the client attaches again without losing a call.
+	Expires time.Time
+	// Claims is a JSON object of at most 8 KiB with what else the credentials say, such as the user's roles. It may be
+	// nil. The hooks of [SessionType] and those of apps get it. Their answer holds only for these exact bytes, so return the
+	// same bytes each time for the same credentials. It is nil in AuthRequest.Previous.
+	Claims json.RawMessage
+}

@@ -1,0 +1,14 @@
+package handlers
+
+import (
+	"log/slog"
+
+	"github.com/baton-cluster/baton/internal/worker/muxparts"
+)
+
+func init() {
+	muxparts.Of = func(mux any, log *slog.Logger) muxparts.Parts {
+		m := mux.(*Mux)
+		return muxparts.Parts{App: application{m}, Signals: signalHandlers{mux: m, log: log}, Tasks: m.taskDefinitions(), StateVersion: m.stateVersion}
+	}
+}
