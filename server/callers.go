@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
 )
@@ -31,7 +31,7 @@ func (n *Node) openGate(context.Context) error {
 		Roster:    n.roster,
 		Cells:     n.cells,
 		Clock:     n.cfg.Clock,
-		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame, who worker.Admission) {
+		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame, who ingress.Admission) {
 			n.worker.Serve(st, first, who) // the worker is constructed later, and before a port serves
 		},
 	})

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/node/access"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -37,7 +37,7 @@ func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 		List:            n.listSessions,
 		CreateOpenToken: n.keys.CreateOpenTokenFor,
 		Revoke:          n.access.Disconnect,
-		Authorize: func(ctx context.Context, c httpapi.Client) (worker.Admission, error) {
+		Authorize: func(ctx context.Context, c httpapi.Client) (ingress.Admission, error) {
 			return admitRequest(ctx, auth, c)
 		},
 		AllowOrigin: func(r *http.Request) bool { return n.web.gateway.AllowOrigin(r) }, // the gateway needs the API, so it is constructed later
@@ -48,7 +48,7 @@ func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 }
 
 // admitRequest authorizes the sender of an HTTP request by the rules of the other transports.
-func admitRequest(ctx context.Context, auth *access.Authorizer, c httpapi.Client) (worker.Admission, error) {
+func admitRequest(ctx context.Context, auth *access.Authorizer, c httpapi.Client) (ingress.Admission, error) {
 	r := access.AuthRequest{
 		Credentials: c.Credentials,
 		Remote:      c.Remote,

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/links"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
 )
@@ -111,7 +111,7 @@ func (c workerCalls) detourTo(addr string) string {
 	return leader
 }
 
-func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
+func (c workerCalls) Relay(link ingress.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
 	st, ok := link.(*rpcnet.Stream)
 	if !ok {
 		return wire.Errorf(wire.Code_INTERNAL, "only streams can be relayed")

@@ -23,6 +23,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/test/rig"
@@ -402,11 +403,11 @@ func (p peers) Transfer(ctx context.Context, addr string, req *wire.TransferReq)
 	return next(ctx)
 }
 
-func (p peers) Relay(link Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
+func (p peers) Relay(link ingress.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
 	if a := first.GetAttach(); a != nil {
 		a.Relay, a.RelayTo = false, ""
 	}
-	p.w.workers[to.GetId()].Serve(link, first, Admission{})
+	p.w.workers[to.GetId()].Serve(link, first, ingress.Admission{})
 	return nil
 }
 
@@ -476,7 +477,7 @@ func fresh(n int) []byte {
 
 // client is a client instance with one stream.
 type client struct {
-	who      Admission
+	who      ingress.Admission
 	w        *world
 	t        testing.TB
 	session  string

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 )
 
 // A join hook that fails refuses its member. The hook runs in the session's order, and commits together with the member
@@ -30,7 +31,7 @@ const (
 
 // joinGate is the Link of a client that may have to join. It keeps all frames back until it is opened, except for the last.
 type joinGate struct {
-	Link
+	ingress.Link
 	mu     sync.Mutex
 	isOpen bool // changed only while the session's mutex is held too
 	frames []*wire.ServerFrame

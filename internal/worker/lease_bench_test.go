@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 )
 
 // BenchmarkLeaseRead is one query answered under a lease, from its decoded frame
@@ -28,6 +29,6 @@ func BenchmarkLeaseRead(b *testing.B) {
 }
 
 // nowhere is a link that takes frames as Stream does, and keeps none.
-type nowhere struct{ Link }
+type nowhere struct{ ingress.Link }
 
 func (nowhere) Send(*wire.ServerFrame) error { return nil }

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 )
 
 // process is a worker's process, which a test can stop like SIGSTOP does: what
@@ -86,7 +87,7 @@ func (p *process) deliver(from int, f func()) {
 
 // processLink and processLog are the process's ends.
 type processLink struct {
-	Link
+	ingress.Link
 	p *process
 }
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 )
 
 // link is a client's stream to a process: in order and without duplicates, like
@@ -56,7 +56,7 @@ func (w *world) dial(id string, first *wire.ClientFrame, to func(*link, *wire.Se
 		}
 		l.proc.gate()
 		if !l.proc.isDead() {
-			who := worker.Admission{Grant: &wire.Grant{}}
+			who := ingress.Admission{Grant: &wire.Grant{}}
 			_ = proto.Unmarshal(first.GetAttach().GetPass(), who.Grant)
 			l.proc.wk.Serve(l, first, who)
 		}
@@ -64,7 +64,7 @@ func (w *world) dial(id string, first *wire.ClientFrame, to func(*link, *wire.Se
 	return l
 }
 
-// Recv implements worker.Link.
+// Recv implements ingress.Link.
 func (l *link) Recv() (*wire.ClientFrame, error) {
 	f, ok := l.up.take(l.ctx)
 	if !ok || !l.w.flow(l.ctx, clientName, l.proc.id) {
@@ -78,7 +78,7 @@ func (l *link) Recv() (*wire.ClientFrame, error) {
 	return cf, nil
 }
 
-// Send implements worker.Link.
+// Send implements ingress.Link.
 func (l *link) Send(f *wire.ServerFrame) error {
 	dead := l.proc.isDead()
 	l.mu.Lock()
@@ -94,15 +94,15 @@ func (l *link) Send(f *wire.ServerFrame) error {
 	return nil
 }
 
-// Bye implements worker.Link.
+// Bye implements ingress.Link.
 func (l *link) Bye(code wire.Code, message string) {
 	_ = l.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: code, Message: message}}})
 }
 
-// ConnectionInfo implements worker.Link.
+// ConnectionInfo implements ingress.Link.
 func (l *link) ConnectionInfo() *wire.Connection { return &wire.Connection{Alpn: "matrix"} }
 
-// AwaitHandshake implements worker.Link: a handshake is behind every stream here.
+// AwaitHandshake implements ingress.Link: a handshake is behind every stream here.
 func (l *link) AwaitHandshake() error { return nil }
 
 func (l *link) CountMemory(int) {}

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 )
@@ -424,7 +425,7 @@ func (c peers) Assign(ctx context.Context, session string) (*wire.Location, erro
 	})
 }
 
-func (c peers) Relay(worker.Link, *wire.ClientFrame, *wire.NodeInfo) error {
+func (c peers) Relay(ingress.Link, *wire.ClientFrame, *wire.NodeInfo) error {
 	return unavailable("relays are not part of this world")
 }
 

@@ -19,8 +19,8 @@ import (
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/node/listing"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/internal/worker/login"
 	"github.com/baton-cluster/baton/store"
 )
@@ -61,7 +61,7 @@ type Config struct {
 	Views    *Views
 	Gate     *admission.Gate
 	// Authorize checks the credentials of a client that has no API token.
-	Authorize func(context.Context, Client) (worker.Admission, error)
+	Authorize func(context.Context, Client) (ingress.Admission, error)
 	Signer    Signer
 	Logins    *login.Service
 	// List is listing.Cells.List, CreateOpenToken keyring.Keyring.CreateOpenTokenFor, and Revoke server.Access.Disconnect.

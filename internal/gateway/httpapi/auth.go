@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -333,11 +334,11 @@ func (a authenticator) checkSecret(ctx context.Context, t ticket) error {
 const headerIdentityTag = "Baton-Identity-Tag"
 
 // authorizePage runs the node's authorization on the credentials in r.
-func (a authenticator) authorizePage(ctx context.Context, r *http.Request, c Client) (worker.Admission, error) {
+func (a authenticator) authorizePage(ctx context.Context, r *http.Request, c Client) (ingress.Admission, error) {
 	c.Credentials, c.Remote = []byte(r.Header.Get("Baton-Credentials")), r.RemoteAddr
 	c.IdentityTag = r.Header.Get(headerIdentityTag)
 	if len(c.Credentials) > wire.CredentialsBytesMax {
-		return worker.Admission{}, wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Credentials has at most %d bytes", wire.CredentialsBytesMax)
+		return ingress.Admission{}, wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Credentials has at most %d bytes", wire.CredentialsBytesMax)
 	}
 	return a.cfg.Authorize(ctx, c)
 }

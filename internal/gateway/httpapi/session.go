@@ -7,8 +7,8 @@ import (
 
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 )
 
 // openedBody is the response to PUT /v1/sessions/ID.
@@ -71,7 +71,7 @@ func (x *exchange) serveOpen() error {
 		x.writeJSON(http.StatusOK, openedBody{x.session, x.bearer})
 		return nil
 	}
-	return x.openSession(o, &worker.Admission{Token: x.who.token})
+	return x.openSession(o, &ingress.Admission{Token: x.who.token})
 }
 
 // serveCreate serves POST /v1/sessions, which opens a session with a generated id. A login has opened it already.
@@ -108,7 +108,7 @@ func (x *exchange) serveOpenByPage() error {
 }
 
 // openSession opens the session unless it exists, and responds.
-func (x *exchange) openSession(o backend.SessionOptions, opener *worker.Admission) error {
+func (x *exchange) openSession(o backend.SessionOptions, opener *ingress.Admission) error {
 	nonce := x.nonce
 	if nonce == nil && x.key != "" {
 		nonce = wire.NonceOfKey(x.session, x.who.external(), x.key)
@@ -136,7 +136,7 @@ func (x *exchange) openSession(o backend.SessionOptions, opener *worker.Admissio
 }
 
 // authorizeOpen reads the options of the session that a page opens, and authorizes the page.
-func (x *exchange) authorizeOpen() (o backend.SessionOptions, page worker.Admission, err error) {
+func (x *exchange) authorizeOpen() (o backend.SessionOptions, page ingress.Admission, err error) {
 	if err = x.readBody(strangerBodyBytesMax, func(admission.Usage) error { return nil }); err != nil {
 		return o, page, err
 	}
@@ -165,7 +165,7 @@ func (x *exchange) withSession(use func() error) error {
 	if !x.open || !isGone(err) || wire.IsTypedID(x.session) {
 		return err
 	}
-	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &worker.Admission{Token: x.who.token}, nil)
+	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &ingress.Admission{Token: x.who.token}, nil)
 	if err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 )
 
 // The types in this file stand in for the calls between nodes: they call the other worker directly.
@@ -28,7 +29,7 @@ func (p peers) Transfer(ctx context.Context, addr string, req *wire.TransferReq)
 	return p.cluster.Node(int(netip.MustParseAddrPort(addr).Port())-firstPort).Worker.Target().Transfer(ctx, proto.CloneOf(req))
 }
 
-func (peers) Relay(worker.Link, *wire.ClientFrame, *wire.NodeInfo) error {
+func (peers) Relay(ingress.Link, *wire.ClientFrame, *wire.NodeInfo) error {
 	return wire.Errorf(wire.Code_UNAVAILABLE, "the nodes of a test do not relay")
 }
 

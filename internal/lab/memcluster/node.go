@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -131,7 +132,7 @@ func (n *Node) serveClients() error {
 		},
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame) {
 			st.MarkAuthenticated()
-			n.Worker.Serve(st, first, worker.Admission{Grant: c.cfg.Admit(first)})
+			n.Worker.Serve(st, first, ingress.Admission{Grant: c.cfg.Admit(first)})
 		},
 	})
 	if err == nil {

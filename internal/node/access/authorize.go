@@ -18,7 +18,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
 )
@@ -98,7 +98,7 @@ type AuthorizerConfig struct {
 	// Authorize is the application's authorization.
 	Authorize func(context.Context, AuthRequest) (Identity, error)
 	// RedeemOpenToken checks credentials that are an open token.
-	RedeemOpenToken func(token []byte, session string, resume bool) (worker.Admission, error)
+	RedeemOpenToken func(token []byte, session string, resume bool) (ingress.Admission, error)
 	// ConfirmState fails if the node must not judge credentials by its own replicated state.
 	ConfirmState func(context.Context) error
 	Identity     *pki.Identity // the node's; it verifies passes
@@ -116,7 +116,7 @@ type Authorizer struct{ cfg AuthorizerConfig }
 func NewAuthorizer(cfg AuthorizerConfig) *Authorizer { return &Authorizer{cfg} }
 
 // Admit authorizes the client whose stream begins with first. If ok is false, it has ended the stream.
-func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who worker.Admission, ok bool) {
+func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who ingress.Admission, ok bool) {
 	var err error
 	a.cfg.View(func(s *store.Reader) { err = s.Cells().CheckServing() })
 	r := AuthRequest{Remote: st.Remote(), Transport: st.ALPN()}
@@ -124,7 +124,7 @@ func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 	case err != nil:
 	case st.Relayed(): // the node that the client is connected to has authorized it
 		st.SetGrant(attach.GetGrant())
-		return worker.Admission{Grant: attach.GetGrant()}, true
+		return ingress.Admission{Grant: attach.GetGrant()}, true
 	case open != nil:
 		r.Credentials, r.Session, r.Permission = open.GetCredentials(), open.GetSession(), baton.PermitClose
 		r.Shared, r.GeneratedID = open.GetShared(), r.Session == wire.GeneratedID(open.GetNonce())
@@ -152,7 +152,7 @@ func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 	return who, true
 }
 
-func (a *Authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.AttachReq) (who worker.Admission, err error) {
+func (a *Authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.AttachReq) (who ingress.Admission, err error) {
 	r.Permission = baton.Permission(f.RequestedPermission())
 	var pass *wire.Grant
 	if !f.GetFresh() {
@@ -178,7 +178,7 @@ func (a *Authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.Att
 
 // AdmitNew authorizes a client that has no pass (the signed grant of an earlier
 // attachment), and enforces the rate quotas of its address and its identity.
-func (a *Authorizer) AdmitNew(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+func (a *Authorizer) AdmitNew(ctx context.Context, r AuthRequest) (who ingress.Admission, err error) {
 	if err := a.cfg.Gate.CountOpen(wire.CallerKey{Kind: wire.CallerAddress, Name: string(admission.Address(r.Remote))}); err != nil {
 		return who, err
 	}
@@ -254,7 +254,7 @@ func (a *Authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire
 }
 
 // CheckCredentials verifies a client's credentials. All errors are *wire.Error.
-func (a *Authorizer) CheckCredentials(ctx context.Context, r AuthRequest) (who worker.Admission, err error) {
+func (a *Authorizer) CheckCredentials(ctx context.Context, r AuthRequest) (who ingress.Admission, err error) {
 	if err := a.cfg.ConfirmState(ctx); err != nil {
 		return who, wire.AsError(err)
 	}
@@ -268,7 +268,7 @@ func (a *Authorizer) CheckCredentials(ctx context.Context, r AuthRequest) (who w
 		return who, err
 	}
 	if r.IdentityTag != "" && r.IdentityTag != wire.IdentityTag(who.Grant.GetIdentity()) {
-		return worker.Admission{}, errOtherIdentity
+		return ingress.Admission{}, errOtherIdentity
 	}
 	who.Grant.Address, who.Grant.LockOut = admission.Address(r.Remote), lockOut
 	return who, nil

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
 )
@@ -24,7 +24,7 @@ type CallersConfig struct {
 	// Subscribe registers a receiver of the events of the replicated state.
 	Subscribe func(func(index uint64, events []store.Event))
 	// Serve serves a client's stream until it ends.
-	Serve  func(*rpcnet.Stream, *wire.ClientFrame, worker.Admission)
+	Serve  func(*rpcnet.Stream, *wire.ClientFrame, ingress.Admission)
 	Roster *roster.Roster
 	Cells  *cells.Client
 	Clock  env.Clock
@@ -60,7 +60,7 @@ func (c *Callers) RegisterPeerCalls(s *peer.Services) {
 }
 
 // ServeClient serves the stream of an authorized client, within the limits of its user or address.
-func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who worker.Admission) {
+func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who ingress.Admission) {
 	if st.Relayed() && who.Grant != nil && !admission.IsExempt(who.Grant) {
 		st.SetMeter(relayedMeter{c.charges, st.RelayName(), c.cfg.Gate, who.Grant})
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -77,36 +77,36 @@ func (k *Keyring) CreateOpenTokenFor(ctx context.Context, issuer string, req adm
 
 // RedeemOpenToken checks an open token for a session, and returns the admission that it
 // grants. The log checks later whether the token has been used.
-func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (worker.Admission, error) {
+func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (ingress.Admission, error) {
 	ring := k.Ring()
 	t, err := ring.ReadOpenToken(string(token))
 	switch {
 	case t.Generation > ring.Generation() && k.cfg.Cells.Enabled(): // another cell may be ahead of this node
-		return worker.Admission{}, wire.Errorf(
+		return ingress.Admission{}, wire.Errorf(
 			wire.Code_RETRY,
 			"the open token needs generation %d of the keys, which this node does not have yet: retry",
 			t.Generation,
 		)
 	case err != nil:
-		return worker.Admission{}, cmp.Or(k.checkRing(ring), err)
+		return ingress.Admission{}, cmp.Or(k.checkRing(ring), err)
 	case t.Session != session:
-		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
+		return ingress.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
 	case !k.isIssuerValid(t):
-		return worker.Admission{}, wire.Errorf(
+		return ingress.Admission{}, wire.Errorf(
 			wire.Code_TOKEN_EXPIRED,
 			"the API token that has made the open token was revoked: get another open token",
 		)
 	case t.ExpiresUS <= k.openClockUS():
-		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the open token has expired: get another one")
+		return ingress.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the open token has expired: get another one")
 	case !resume && (wire.Permission(t.Permission) == wire.Permission_PERMISSION_LISTEN || wire.Permission(t.Permission) == wire.Permission_PERMISSION_CALL):
-		return worker.Admission{}, wire.Errorf(
+		return ingress.Admission{}, wire.Errorf(
 			wire.Code_PERMISSION_DENIED,
 			"this token has the permission %s: it does not open the session",
 			wire.Permission(t.Permission).Label(),
 		)
 	}
 	grant := &wire.Grant{Identity: t.Identity, Allowed: wire.Permission(t.Permission), IssuedUs: t.IssuedUS, ByToken: true}
-	return worker.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS, Issuer: t.Issuer}, nil
+	return ingress.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS, Issuer: t.Issuer}, nil
 }
 
 // checkRing fails while this node has installed a lock-out, and its log has not brought the new ring yet.

@@ -19,14 +19,14 @@ import (
 	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/ingress"
 )
 
 // Worker is the subset of this node's worker.Backend that a Caller uses.
 type Worker interface {
 	Incarnation() uint64
-	Open(ctx context.Context, req *wire.OpenReq, identity string, client *worker.Admission) error
+	Open(ctx context.Context, req *wire.OpenReq, identity string, client *ingress.Admission) error
 	Serve(ctx context.Context, from string, req *wire.CallReq) (*wire.CallResp, error)
 }
 
@@ -174,7 +174,7 @@ func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, 
 func (c *Caller) OpenSessionFor(
 	ctx context.Context,
 	o SessionOptions,
-	client *worker.Admission,
+	client *ingress.Admission,
 	nonce []byte,
 ) (id string, secret []byte, err error) {
 	random := make([]byte, 2*wire.IDBytes+wire.SecretBytes)

@@ -40,7 +40,12 @@ func fits(loc *wire.Location, secretHash []byte) bool {
 
 // CatchUp returns when the local replica has applied all entries that were committed before the call. Concurrent calls
 // share one request to the leader, but never a request that began before the call.
-func (r *Router) CatchUp(ctx context.Context) error { return r.join(ctx, &r.catchUps, r.cfg.CatchUp) }
+func (r *Router) CatchUp(ctx context.Context) error {
+	if r.cfg.CatchUp == nil { // the replica never lags
+		return nil
+	}
+	return r.join(ctx, &r.catchUps, r.cfg.CatchUp)
+}
 
 // CatchUpPassively waits, like CatchUp, until the local replica has applied all entries that were committed before the
 // call. Unlike CatchUp it normally writes no log entry, so it suits requests that will probably be refused, such as
