@@ -3,6 +3,8 @@ package worker
 import (
 	"fmt"
 	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // BenchmarkStageHandler is one write through the worker with a log that answers
@@ -64,5 +66,32 @@ func BenchmarkSessions(b *testing.B) {
 			c.ackedSend()
 		}
 		i++
+	}
+}
+
+// BenchmarkPushToListeners is one push to 2,000 listeners, which acknowledge each 32nd.
+func BenchmarkPushToListeners(b *testing.B) {
+	w := newWorld(b, "a")
+	sender := w.open("a", "room", true)
+	clients := []*client{sender}
+	for range 2000 {
+		c := w.newClient("room", sender.secret)
+		c.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+			Session: "room", Instance: c.instance, Secret: c.secret, Listen: true,
+		}}})
+		c.attached()
+		clients = append(clients, c)
+	}
+	for seq := uint64(1); b.Loop(); seq++ {
+		sender.send(
+			&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: seq, Prev: seq - 1, Ack: seq, Method: "push"}}},
+		)
+		for _, c := range clients {
+			for (<-c.link.out).GetPush() == nil {
+			}
+			if seq%32 == 0 {
+				c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: seq}}})
+			}
+		}
 	}
 }
