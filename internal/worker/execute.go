@@ -118,7 +118,7 @@ func (b *batch) add(r *request) bool {
 func (b *batch) bindState() bool {
 	switch c, ok := b.s.readContents(false); {
 	case !ok:
-		b.s.stale = true
+		b.s.handleReplicaAhead()
 		b.settle(nil, nil)
 	case b.act.isFarAheadOfReplica():
 		c.close()

@@ -64,20 +64,6 @@ func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Re
 	return res
 }
 
-// omitAbsentClients hides from the activation the clients that were attached before a failover and have not reconnected
-// yet. Handlers and moves then treat them as absent, although the log keeps their attachments. It does nothing once the
-// wait for those clients is over. s.mu is held.
-func (s *session) omitAbsentClients() {
-	if !s.w.absentees.areAwaited(s.act.epoch) {
-		return
-	}
-	for client, number := range s.act.numbers {
-		if wire.IsInherited(number) && s.queues[client] == nil {
-			delete(s.act.numbers, client)
-		}
-	}
-}
-
 // absentOf returns the attachments that the session kept in a failover and whose clients have not reconnected to this
 // node. s.mu is held.
 func (s *session) absentOf(in state.Inheritance) []state.Attachment {
@@ -107,15 +93,14 @@ func (s *session) detachAbsenteesFor(att *attachment) {
 // failover. The session need not be active.
 func detachAbsentOp() op {
 	var in state.Inheritance
-	var absent []state.Attachment
+	var cmds []*wire.Command
 	return op{
 		park:  true,
 		retry: true,
-		build: func(s *session) (cmds []*wire.Command) {
+		build: func(s *session) []*wire.Command {
 			self := s.w.selfAsOwner()
 			in = s.inheritance(self)
-			absent = s.absentOf(in)
-			for _, a := range absent {
+			for _, a := range s.absentOf(in) {
 				detach := &wire.Detach{Session: s.id, Epoch: in.Epoch, Owner: self, Number: a.Number}
 				cmds = append(cmds, &wire.Command{Kind: &wire.Command_Detach{Detach: detach}})
 			}
@@ -123,8 +108,8 @@ func detachAbsentOp() op {
 		},
 		done: func(s *session, results []*wire.Result, _ error) {
 			for i, res := range results {
-				if res.GetCode() == wire.Code_OK && !res.GetDuplicate() && s.act != nil && s.act.epoch == in.Epoch {
-					s.followDetach(res, absent[i].Client)
+				if s.act != nil && s.act.epoch == in.Epoch && s.applyResult(cmds[i], res) {
+					s.deactivateIfIdle()
 				}
 			}
 		},

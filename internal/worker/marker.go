@@ -73,6 +73,6 @@ func (rd *read) handleMarkerResult(confirmed bool, res []*wire.Result) {
 		rd.sendRetry(errRetry)
 		return
 	}
-	s.act.last = max(s.act.last, res[0].GetPosition())
+	s.act.noteOwnership(res[0])
 	rd.sendResponse()
 }

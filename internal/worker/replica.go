@@ -97,14 +97,3 @@ func (w *Worker) completeRow(res *wire.Result) (*wire.Result, error) {
 	}
 	return res, nil
 }
-
-// markStaleIfReplicaIsAhead marks the activation for a rebuild if the local replica has a later state of the session.
-// It must be called only while no command is in flight, because the replica may otherwise just be faster than the
-// result. s.mu is held.
-func (s *session) markStaleIfReplicaIsAhead() {
-	if s.act != nil {
-		c, ok := s.readContents(true)
-		c.close()
-		s.stale = s.stale || !ok
-	}
-}
