@@ -124,3 +124,28 @@ func TestPendingClientIsAdmittedWhenNoAppCanReturn(t *testing.T) {
 		}
 	})(t)
 }
+
+// A client that has only stood by is attached like any other: it gets no frame unless the join hook accepts it.
+func TestStandbyWaitsForTheJoinHook(t *testing.T) {
+	inBubble(func(t *testing.T) {
+		var refusal error
+		w := newWorldWith(t, func(a *testApp) {
+			a.onHook = func(*handler.Tx) error { return refusal }
+			a.setApps(handler.AppHooks{Join: true})
+		}, "a", "b")
+		member := w.open("a", "room", true)
+		refusal = errors.New("no seat")
+		newcomer := w.newClient("room", member.secret)
+		newcomer.serve("b", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+			Session: "room", Instance: newcomer.instance, Secret: newcomer.secret, Standby: true, Fresh: true,
+		}}})
+		newcomer.until("Standing", func(f *wire.ServerFrame) bool { return f.GetStanding() != nil })
+		standby := member.standBy("b")
+		w.fence("a")
+		w.assign("room", "b")
+		standby.attached()
+		if f := newcomer.next(); f.GetBye().GetCode() != wire.Code_PERMISSION_DENIED {
+			t.Errorf("the refused client has got %v", f)
+		}
+	})(t)
+}
