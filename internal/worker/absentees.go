@@ -27,7 +27,7 @@ const (
 )
 
 // absentees waits for clients that are attached in the log but have no stream, and detaches those that do not reconnect
-// in time (F3). There are two kinds: the clients of sessions that this worker got in a failover (heir.go), and clients
+// in time (F3). There are two kinds: the clients of sessions that this worker got in a failover (failover.go), and clients
 // whose stream ended while the log did not answer (return.go).
 type absentees struct {
 	w *Worker

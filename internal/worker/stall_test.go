@@ -143,7 +143,7 @@ func TestClientStaysAttachedThroughAPause(t *testing.T) {
 	})
 }
 
-func TestHeirWaitsOutStalls(t *testing.T) {
+func TestNewOwnerWaitsOutStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a", "b")
 		w.open("a", "s", false)
@@ -164,7 +164,7 @@ func TestHeirWaitsOutStalls(t *testing.T) {
 	})
 }
 
-func TestHeirWaitsWhileClientsReturn(t *testing.T) {
+func TestNewOwnerWaitsWhileClientsReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a", "b")
 		first := w.open("a", "s", true)

@@ -97,7 +97,7 @@ type firstSeen struct {
 //     to 1,024 sessions in one command, beginning with the sessions in use. Until then nobody serves them. No state is
 //     copied, because the heir has a replica. The clients stay attached in the log; otherwise each client would need a
 //     commit to return, and all of them at once.
-//  6. Return of the clients (internal/worker/heir.go, on each session's actor). A client connects to the heir, and
+//  6. Return of the clients (internal/worker/failover.go, on each session's actor). A client connects to the heir, and
 //     repeats its unanswered requests under the same numbers. The deduplication window was committed with each write,
 //     so the heir runs only the requests that had not taken effect. Without the repeat a call could be lost, and under
 //     a new number it could take effect twice. The heir detaches the clients that do not return, which would otherwise

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// A session that has lost its owner comes to its heir with its attachments. A client that returns goes on with its
+// A session that has lost its owner comes to its new owner with its attachments. A client that returns goes on with its
 // attachment, and the session is activated from the local replica, so an idle session costs no command. Until a client
 // has returned, the activation does not count it as attached. Clients that stay away are detached when the time for
 // reconnects has passed, or when a new client may need their places. See F1 to F3 in DESIGN.md.

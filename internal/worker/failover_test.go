@@ -60,7 +60,7 @@ func TestClientReturnsWithoutCommand(t *testing.T) {
 	})
 }
 
-func TestHeirWithoutLeaseAsksTheLog(t *testing.T) {
+func TestNewOwnerWithoutLeaseAsksTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a", "b")
 		c := w.open("a", "s", false)
@@ -72,8 +72,8 @@ func TestHeirWithoutLeaseAsksTheLog(t *testing.T) {
 	})
 }
 
-// The heir's replica still shows the inherited attachment, after the client has written and left (F2).
-func TestHeirDoesNotResumeFromAStaleReplica(t *testing.T) {
+// The new owner's replica still shows the inherited attachment, after the client has written and left (F2).
+func TestNewOwnerDoesNotResumeFromAStaleReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a", "b")
 		w.partial.Store(false)
@@ -164,7 +164,7 @@ func TestAbsentClientsGiveWayToNewOnes(t *testing.T) {
 	})
 }
 
-// A snapshot reports no events, so the heir must look for inherited attachments.
+// A snapshot reports no events, so the new owner must look for inherited attachments.
 func TestAbsentClientIsDetachedAfterASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a", "b")
