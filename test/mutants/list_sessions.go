@@ -43,6 +43,16 @@ var sessionMutants = []Mutant{
 		},
 	},
 	{
+		Name:      "lease-ignored",
+		Invariant: "P4",
+		Fault:     "an owner answers queries after its lease has run out",
+		Package:   "internal/lab/demo",
+		Test:      "TestPartitions",
+		Edits: []Edit{
+			{"internal/worker/read.go", "\tleft, ok := s.w.leaseLeft(rd.act.owner.GetIncarnation())", "\tleft, ok := time.Minute, true"},
+		},
+	},
+	{
 		Name:      "early-clock",
 		Invariant: "P4",
 		Fault:     "the lease's clock is read before the query arrives",

@@ -62,6 +62,7 @@ func (r *Runner) Test(m Mutant, pkg string, env []string, args ...string) (failu
 	cmd := exec.Command(binary, append([]string{"-test.failfast", "-test.timeout=10m"}, args...)...)
 	cmd.Dir = filepath.Join(r.root, pkg)
 	cmd.Env = slices.Concat(cmd.Environ(), env, []string{EnvActive + "=" + m.Name, "BATON_MUTANTS="}) // no mutants of mutants
+	cmd.Env = append(cmd.Env, "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)                   // for the programs that a test builds
 	if importsRapid(cmd.Dir) {
 		// Without these flags the search for a small example takes half a minute, and
 		// the product's own tests would run the example later.

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
-// TestWriteMoveAndKill is the only test of make test that starts nodes.
+// TestWriteMoveAndKill and the demo's TestPartitions are the only tests of make test that start nodes.
 func TestWriteMoveAndKill(t *testing.T) {
 	c := testcluster.Start(t, testcluster.Options{})
 	ctx := rig.Context(t)
