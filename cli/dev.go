@@ -3,12 +3,9 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 )
 
@@ -148,11 +144,12 @@ func runDev(
 ) error {
 	f.AddFlags("--auth", authDevNames)
 	f.SetWebPage(user.page)
-	agent, err := listenDevAgent(con, f, redisAddr)
-	if err != nil {
+	agent := devAgent{con: *con, addr: redisAddr}
+	if err := agent.listen(f); err != nil {
 		return localError{err}
 	}
-	if err = f.Run(ctx); err == nil {
+	err := f.Run(ctx)
+	if err == nil {
 		err = user.createTokens(ctx, f)
 	}
 	if err == nil && len(f.Nodes) > localcluster.Size {
@@ -166,13 +163,7 @@ func runDev(
 	}
 	printDev(con, f, view, redisAddr, user)
 	parts, ctx := errgroup.WithContext(ctx)
-	parts.Go(func() error {
-		err := agent(ctx)
-		if ctx.Err() == nil {
-			return err
-		}
-		return nil
-	})
+	parts.Go(func() error { return agent.run(ctx) })
 	parts.Go(func() error { return user.run(ctx, f, controls.App) })
 	parts.Go(func() error { return view.KeepRunning(ctx, con.Stderr) })
 	for _, n := range f.Nodes {
@@ -184,33 +175,6 @@ func runDev(
 	view.Close()
 	f.Stop(true)
 	return nil
-}
-
-// listenDevAgent enables the nodes' Redis ports and listens on addr. The returned function runs a
-// Redis agent on that listener until its context ends. If addr is empty, it only waits.
-func listenDevAgent(con *console, f *localcluster.Cluster, addr string) (run func(context.Context) error, err error) {
-	if addr == "" {
-		return func(ctx context.Context) error { <-ctx.Done(); return nil }, nil
-	}
-	if err := checkAgentExposure(addr, ""); err != nil {
-		return nil, errors.New("--redis: only loopback addresses are allowed")
-	}
-	addrs, err := f.EnableRedis()
-	if err != nil {
-		return nil, err
-	}
-	var nodes []redis.Remote
-	for _, a := range addrs {
-		nodes = append(nodes, redis.Remote{Addr: a, User: "default"})
-	}
-	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		return nil, fmt.Errorf("--redis: %w", err)
-	}
-	own := *con // serveAgent replaces the streams, which other goroutines use
-	return func(ctx context.Context) error {
-		return serveAgent(ctx, &own, l, agentFlags{user: "default"}, nodes, "", slog.LevelWarn)
-	}, nil
 }
 
 func printDev(con *console, f *localcluster.Cluster, view *localcluster.Page, redisAddr string, user devApp) {

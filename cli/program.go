@@ -153,7 +153,12 @@ type commandGroup struct {
 func (p *program) commandGroups() []commandGroup {
 	con := &p.console
 	groups := []commandGroup{
-		{"Run", []*cobra.Command{newDevCmd(con, p.page, p.mux != nil), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
+		{"Run", []*cobra.Command{
+			newDevCmd(con, p.page, p.mux != nil),
+			p.newStartCmd(),
+			newAgentCmd(con),
+			newSuperviseCmd(con),
+		}},
 		{
 			"Watch",
 			[]*cobra.Command{

@@ -285,9 +285,7 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 	if s.webPage != "" && !isDir(s.webPage) {
 		errs = append(errs, fmt.Errorf("--web-page: %s is not a directory", s.webPage))
 	}
-	if s.redis.addr == "" && s.redis.users+s.redis.tlsCert+s.redis.tlsKey != "" {
-		errs = append(errs, errors.New("--redis-users, --redis-tls-cert and --redis-tls-key need --redis"))
-	}
+	errs = append(errs, s.redis.validate())
 	errs = append(errs, s.checkMembership())
 	switch s.profile {
 	case "local", "lan", "wan":

@@ -50,6 +50,13 @@ func (r *redisFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&r.tlsKey, "redis-tls-key", "", "private key of --redis-tls-cert")
 }
 
+func (r *redisFlags) validate() error {
+	if r.addr == "" && r.users+r.tlsCert+r.tlsKey != "" {
+		return errors.New("--redis-users, --redis-tls-cert and --redis-tls-key need --redis")
+	}
+	return nil
+}
+
 // readPassword returns the Redis password from the password file or from BATON_REDIS_PASSWORD. It
 // is empty if neither is given.
 func (r *redisFlags) readPassword(con *console) (string, error) {
@@ -84,20 +91,20 @@ func (r *redisFlags) loadTLS(log *slog.Logger) (*tls.Config, error) {
 	return &tls.Config{GetCertificate: cert, MinVersion: tls.VersionTLS12}, nil
 }
 
-// configure sets the Redis fields of c from the flags. It does nothing without --redis.
+// configure sets c.Redis from the flags. It does nothing without --redis.
 func (r *redisFlags) configure(con *console, c *server.Config) (err error) {
 	if r.addr == "" {
 		return nil
 	}
-	c.RedisAddr, c.AdvertiseRedis = r.addr, r.advertise
-	if c.RedisPassword, err = r.readPassword(con); err != nil {
+	c.Redis.Addr, c.Redis.Advertise = r.addr, r.advertise
+	if c.Redis.Password, err = r.readPassword(con); err != nil {
 		return err
 	}
 	if r.users != "" {
-		if c.RedisLogin, err = auth.RedisUsers(r.users, c.Log); err != nil {
+		if c.Redis.Login, err = auth.RedisUsers(r.users, c.Log); err != nil {
 			return localError{fmt.Errorf("--redis-users: %w", err)}
 		}
 	}
-	c.RedisTLS, err = r.loadTLS(c.Log)
+	c.Redis.TLS, err = r.loadTLS(c.Log)
 	return err
 }

@@ -172,8 +172,8 @@ func startAccessCluster(t *testing.T) *accessCluster {
 	key, checkJWT := newIssuer(t)
 	a := &accessCluster{ctx: rig.Context(t), key: key}
 	a.testCluster = startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
-		cfg.Web, cfg.RedisAddr, cfg.RedisPassword = &server.Web{}, "127.0.0.1:0", "for-all"
-		cfg.RedisLogin = func(_ context.Context, user, password string) (string, error) {
+		cfg.Web, cfg.Redis.Addr, cfg.Redis.Password = &server.Web{}, "127.0.0.1:0", "for-all"
+		cfg.Redis.Login = func(_ context.Context, user, password string) (string, error) {
 			if user != "shop" || password != "for-shop" {
 				return "", errors.New("wrong password")
 			}

@@ -35,7 +35,7 @@ type gatewayTest struct {
 }
 
 func configureGateways(i int, cfg *server.Config) {
-	cfg.Web, cfg.RedisAddr = &server.Web{}, "127.0.0.1:0"
+	cfg.Web, cfg.Redis.Addr = &server.Web{}, "127.0.0.1:0"
 	cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 		return handlers.Identity{Name: string(r.Credentials)}, nil
 	}

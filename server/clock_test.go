@@ -21,7 +21,7 @@ func TestWrongClock(t *testing.T) {
 	const wrong = 1
 	asked := make(chan time.Time, 8)
 	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
-		cfg.RedisAddr = "127.0.0.1:0"
+		cfg.Redis.Addr = "127.0.0.1:0"
 		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 			asked <- r.Now
 			return handlers.Identity{}, nil

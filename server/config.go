@@ -12,7 +12,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"io"
 	"log/slog"
@@ -32,7 +31,6 @@ import (
 	"github.com/baton-cluster/baton/internal/env/steady"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
-	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/raft/lease"
@@ -63,19 +61,7 @@ type Config struct {
 	// the dashboard; empty disables it. Only the dashboard authenticates callers,
 	// so use a loopback address, or an address that only operators reach.
 	HTTPAddr string
-	// RedisAddr is the host:port that serves Redis clients; empty disables it. It
-	// needs a password unless it is a loopback address. RedisTLS, if set, enables
-	// TLS on it. AdvertiseRedis is the host:port at which clients reach it; the
-	// default is AdvertiseHost with the port of RedisAddr.
-	RedisAddr, RedisPassword, AdvertiseRedis string
-	RedisTLS                                 *tls.Config
-	// RedisLogin authenticates Redis clients that send a user name. It returns
-	// the prefix that all the user's keys must have, for example "shop:", or an
-	// error for an unknown user; see auth.RedisUsers. It is called again every
-	// second with the credentials of open connections, and any error except a
-	// timeout closes them. If it is nil, the only user is "default", whose
-	// password is RedisPassword.
-	RedisLogin func(ctx context.Context, user, password string) (prefix string, err error)
+	Redis    Redis // the port for clients of the Redis protocol; closed by default
 	// AdvertiseHost is the host at which clients and other nodes reach this node.
 	// The default is the host of MgmtAddr or, if that is a wildcard address, the
 	// address from which this machine reaches the nodes in Join. AdvertiseUser
@@ -261,10 +247,7 @@ func (c Config) check() (Config, error) {
 	need(env.IsHostPort(c.UserAddr), "UserAddr must be host:port")
 	need(env.IsHostPort(c.MgmtAddr), "MgmtAddr must be host:port")
 	need(c.HTTPAddr == "" || env.IsHostPort(c.HTTPAddr), "HTTPAddr must be host:port")
-	need(c.RedisAddr == "" || env.IsHostPort(c.RedisAddr), "RedisAddr must be host:port")
-	need(c.RedisAddr == "" || c.RedisPassword != "" || c.RedisLogin != nil || httphost.IsLoopback(c.RedisAddr),
-		"RedisPassword or RedisLogin is needed, as RedisAddr is no loopback address: everyone who reaches it could read all keys")
-	need(c.AdvertiseRedis == "" || env.IsHostPort(c.AdvertiseRedis), "AdvertiseRedis must be host:port")
+	c.Redis.check(need)
 	need(c.AdvertiseUser == "" || env.IsHostPort(c.AdvertiseUser), "AdvertiseUser must be host:port")
 	need(c.AdvertiseMgmt == "" || env.IsHostPort(c.AdvertiseMgmt), "AdvertiseMgmt must be host:port")
 	need(c.Expect > 0 || len(c.Join) > 0, "Expect or Join is needed: to form a cluster, or to find one")

@@ -96,9 +96,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 	if n.apps != nil {
 		src.Apps = n.apps.Stats
 	}
-	if server := n.redis.Server(); server != nil { // the Redis port opens after the node has begun to serve
-		src.Redis = server
-	}
+	src.Redis = n.redis.metrics()
 	return src
 }
 

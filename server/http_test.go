@@ -254,7 +254,7 @@ func TestMetricsAndProfiles(t *testing.T) {
 	t.Parallel()
 	c := startCluster(
 		t,
-		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.HTTPAddr, cfg.RedisAddr = "127.0.0.1:0", "127.0.0.1:0" }},
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.HTTPAddr, cfg.Redis.Addr = "127.0.0.1:0", "127.0.0.1:0" }},
 	)
 	awaitHealth(t, c.Nodes[0], "well", well)
 	_, err := c.Admin().SetLimits(rig.Context(t), admin.LimitsChange{Keys: &admin.KeyQuota{Prefix: "k", Limit: 1 << 20}})

@@ -75,12 +75,11 @@ func (m *machines) add(name string) int {
 		HTTPAddr: rig.FreeAddr(
 			m.t,
 		),
-		RedisAddr:     "127.0.0.1:0",
-		RedisPassword: "not on the disk",
-		Web:           &server.Web{},
-		Profile:       "local",
-		Mux:           handlers.KV(),
-		NoSpreading:   true,
+		Redis:       server.Redis{Addr: "127.0.0.1:0", Password: "not on the disk"},
+		Web:         &server.Web{},
+		Profile:     "local",
+		Mux:         handlers.KV(),
+		NoSpreading: true,
 	}
 	m.configs = append(m.configs, cfg)
 	return i

@@ -5,102 +5,101 @@ import (
 	"crypto/tls"
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
+	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/internal/node/access"
+	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
+
+// Redis configures the port for clients of the Redis protocol.
+type Redis struct {
+	// Addr is the host:port to listen on; empty disables the port. Unless it is a
+	// loopback address, it needs Password or Login.
+	Addr string
+	// Advertise is the host:port at which clients reach the port. The default is
+	// Config.AdvertiseHost with the port of Addr.
+	Advertise string
+	// TLS, if set, enables TLS.
+	TLS *tls.Config
+	// Password is the password of the user "default".
+	Password string
+	// Login authenticates clients that send a user name. It returns the prefix
+	// that all the user's keys must have, for example "shop:", or an error for an
+	// unknown user; see auth.RedisUsers. It is called again every second with the
+	// credentials of open connections, and any error except a timeout closes
+	// them. If it is nil, the only user is "default".
+	Login func(ctx context.Context, user, password string) (prefix string, err error)
+}
+
+// check calls need with each condition that r must meet.
+func (r Redis) check(need func(ok bool, fault string)) {
+	need(r.Addr == "" || env.IsHostPort(r.Addr), "Redis.Addr must be host:port")
+	need(r.Addr == "" || r.Password != "" || r.Login != nil || httphost.IsLoopback(r.Addr),
+		"Redis.Password or Redis.Login is needed, as Redis.Addr is no loopback address: everyone who reaches it could read all keys")
+	need(r.Advertise == "" || env.IsHostPort(r.Advertise), "Redis.Advertise must be host:port")
+}
+
+// redisPort is the node's Redis port, open or not.
+type redisPort struct{ *redis.Port }
+
+// metrics returns nil until the port opens, which is after the node has begun to serve.
+func (p redisPort) metrics() monitor.RedisSource {
+	if server := p.Server(); server != nil {
+		return server
+	}
+	return nil
+}
+
+// prepareRedis creates the port, and registers its calls between nodes.
+func (n *Node) prepareRedis(context.Context) error {
+	config := redis.PortConfig{
+		Cluster: n.cluster, Roster: n.roster, Cells: n.cells,
+		CheckLog: n.stale.checkLog, Ready: n.checkReady, Departing: n.departure.UnderWay,
+		TLS: n.cfg.Redis.TLS, Password: n.cfg.Redis.Password, Budget: n.budget, HeldBytesMax: n.cfg.memory().RedisBytes(),
+		Network: n.cfg.Network, Clock: n.cfg.Clock, Now: n.wall, Log: n.cfg.Log,
+	}
+	if n.cfg.Redis.Login != nil {
+		config.Login = n.redisLogin
+	}
+	n.redis.Port = redis.NewPort(n.ctx, config)
+	n.redis.RegisterPeerCalls(n.services)
+	return nil
+}
 
 // openRedis serves clients of the Redis protocol, if it is configured.
 func (n *Node) openRedis(context.Context) error {
-	if n.cfg.RedisAddr == "" {
+	if n.cfg.Redis.Addr == "" {
 		return nil
 	}
-	l, err := n.cfg.Network.Listen(n.cfg.RedisAddr)
+	l, err := n.cfg.Network.Listen(n.cfg.Redis.Addr)
 	if err != nil {
 		return wire.Errorf(
 			wire.Code_UNAVAILABLE,
 			"cannot listen on the Redis port %s: %w; stop the process that uses it or choose another --redis",
-			n.cfg.RedisAddr,
+			n.cfg.Redis.Addr,
 			err,
 		)
 	}
-	addr := advertisedAddr(n.cfg.AdvertiseRedis, n.cfg.AdvertiseHost, l.Addr())
-	if n.cfg.RedisTLS != nil {
-		l = tls.NewListener(l, n.cfg.RedisTLS)
-	}
-	keys := redis.NewKeySpace(redis.KeySpaceConfig{Cluster: n.cluster, Clock: n.cfg.Clock, CheckNode: n.stale.checkLog})
-	config := redis.Config{
-		Backend:      keys,
-		Password:     n.cfg.RedisPassword,
-		Now:          n.wall,
-		Log:          n.cfg.Log,
-		Budget:       n.budget,
-		HeldBytesMax: n.cfg.memory().RedisBytes(),
-		Contended:    keys.Contended,
-		Applied:      n.appliedIndex,
-		Subscribers:  n.redis.Subscribers,
-		Channels:     n.redis.AllChannels,
-	}
-	if n.cfg.RedisLogin != nil {
-		config.Login = n.redisLogin
-	}
-	var forwarder *redis.Forwarder
-	if n.cells.ID() != wire.FirstCell {
-		forwarder = redis.NewForwarder(
-			n.ctx,
-			n.redis.SendToFirstCell,
-			func() time.Duration { return n.cells.Health().Silence(wire.FirstCell) },
-		)
-		config.Backend, config.Applied = forwarder, forwarder.Applied
-		config.Contended = func(string) bool { return true } // this node does not see the first cell's other writers
-	}
-	server := redis.New(config)
-	n.onClose.add(server.Close)
-	n.afterClose.add(server.Wait)
-	if forwarder != nil {
-		n.spawn(func() { forwarder.Run(server, n.cfg.Log) })
-	} else {
-		n.cluster.FSM().SubscribeKeys(server.PublishEvents)
-		server.PublishEvents(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
-		n.spawn(func() { n.closeRedisClientsWhileStale(server) })
-	}
-	n.redis.SetServer(server, addr)
-	n.spawn(func() { _ = server.Serve(l) })
+	n.redis.Open(l, advertisedAddr(n.cfg.Redis.Advertise, n.cfg.AdvertiseHost, l.Addr()))
+	n.onClose.add(n.redis.Close)
+	n.afterClose.add(n.redis.Wait)
 	return nil
 }
 
-// closeRedisClientsWhileStale makes subscribers go to another node, because a node that does not follow the log gets no
-// messages.
-func (n *Node) closeRedisClientsWhileStale(server *redis.Server) {
-	for env.Sleep(n.ctx, n.cfg.Clock, 2*time.Second) == nil {
-		if n.stale.checkLog() != nil {
-			server.CloseClients()
-		}
-	}
-}
-
-// appliedIndex returns the index of the last log entry that this node has
-// applied.
-func (n *Node) appliedIndex() (index uint64) {
-	n.cluster.FSM().View(func(st *store.Reader) { index = st.Index() })
-	return index
-}
-
-// redisLogin calls Config.RedisLogin, and rejects a prefix that contains glob
+// redisLogin calls Config.Redis.Login, and rejects a prefix that contains glob
 // characters.
 func (n *Node) redisLogin(user, password string) (prefix string, err error) {
 	ctx, cancel := context.WithTimeout(n.ctx, access.AuthorizeTime)
 	defer cancel()
-	if prefix, err = n.cfg.RedisLogin(ctx, user, password); err != nil {
+	if prefix, err = n.cfg.Redis.Login(ctx, user, password); err != nil {
 		return "", err
 	}
 	if strings.ContainsAny(prefix, `*?[]\`) {
 		n.cfg.Log.Error(
-			"Config.RedisLogin returned a prefix with a character that patterns use: the client was refused",
+			"Config.Redis.Login returned a prefix with a character that patterns use: the client was refused",
 			"user", user,
 			"prefix", prefix,
 		)

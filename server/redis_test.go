@@ -59,7 +59,7 @@ func (c *redisClient) do(command string) string {
 // that stops in an orderly way sends its clients to another.
 func TestRedisOnAnyNode(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.RedisAddr = "127.0.0.1:0" }})
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Redis.Addr = "127.0.0.1:0" }})
 	var clients []*redisClient
 	for _, n := range c.Nodes {
 		clients = append(clients, dialRedis(t, n.RedisAddr()))
@@ -127,7 +127,7 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		disks[i] = &gatedLog{}
 		cfg.Disk = disks[i]
-		cfg.RedisAddr = "127.0.0.1:0"
+		cfg.Redis.Addr = "127.0.0.1:0"
 		cfg.Mux.Handle("wait", func(*handlers.Tx, []byte) ([]byte, error) {
 			close(running)
 			<-end
@@ -179,7 +179,7 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 // Socket.IO waits for as many answers as PUBSUB NUMSUB counts servers, at all nodes that live.
 func TestSubscribersOfAllNodesCount(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.RedisAddr = "127.0.0.1:0" }})
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Redis.Addr = "127.0.0.1:0" }})
 	for _, n := range c.Nodes {
 		if got := dialRedis(t, n.RedisAddr()).do("SUBSCRIBE news"); got != "*3" {
 			t.Fatal(got)
@@ -214,7 +214,7 @@ func TestRedisKeysCount(t *testing.T) {
 	t.Parallel()
 	c := startCluster(
 		t,
-		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.RedisAddr, cfg.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0" }},
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Redis.Addr, cfg.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0" }},
 	)
 	ctx, op := rig.Context(t), c.Admin()
 	const size = 50_000
@@ -252,8 +252,8 @@ func TestRedisUserIsRemoved(t *testing.T) {
 	t.Parallel()
 	var removed atomic.Bool
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
-		cfg.RedisAddr = "127.0.0.1:0"
-		cfg.RedisLogin = func(context.Context, string, string) (string, error) {
+		cfg.Redis.Addr = "127.0.0.1:0"
+		cfg.Redis.Login = func(context.Context, string, string) (string, error) {
 			if removed.Load() {
 				return "", errors.New("unknown user")
 			}

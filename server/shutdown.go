@@ -69,9 +69,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if err := n.members.Leave(leave); err != nil {
 		n.cfg.Log.Debug("gossip was not notified", "err", err)
 	}
-	if server := n.redis.Server(); server != nil { // last: some clients know no other node
-		server.Drain(ctx.Done())
-	}
+	n.redis.Drain(ctx) // last: some clients know no other node
 	n.takeLastSnapshot(ctx)
 	err = cmp.Or(ctxerr.Wrap(ctx, err), ctx.Err())
 	return cmp.Or(err, n.Close())

@@ -1,5 +1,5 @@
 // Package auth provides implementations of server.Config.Authorize and
-// server.Config.RedisLogin.
+// server.Config.Redis.Login.
 package auth
 
 import (

@@ -122,7 +122,7 @@ func (w *world) config(m *machine) server.Config {
 		PKI:              w.pki(),
 		UserAddr:         m.user(),
 		MgmtAddr:         m.mgmt(),
-		RedisAddr:        m.redis(),
+		Redis:            server.Redis{Addr: m.redis()},
 		Join:             join,
 		Expect:           votersCount,
 		TargetVoters:     votersCount,

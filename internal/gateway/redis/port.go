@@ -8,11 +8,14 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/leader/cells"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -28,14 +31,17 @@ const (
 	probeTimeout = time.Second
 	// gatherRetry is the pause before the nodes are asked about their subscribers again.
 	gatherRetry = 50 * time.Millisecond
+	// staleCheckInterval is how often the port checks that its node follows the log.
+	staleCheckInterval = 2 * time.Second
 )
 
 // PortConfig holds the dependencies of a Port.
 type PortConfig struct {
-	Roster *roster.Roster
-	Cells  *cells.Client
-	// Barrier returns when this node has applied all committed entries.
-	Barrier func(context.Context) error
+	Cluster *cluster.Cluster
+	Roster  *roster.Roster
+	Cells   *cells.Client
+	// CheckLog returns an error while the node does not follow the log.
+	CheckLog func() error
 	// Ready returns an error while the node starts or stops.
 	Ready     func() error
 	Departing func() bool
@@ -43,15 +49,23 @@ type PortConfig struct {
 	Network   env.Network
 	Clock     env.Clock
 	Log       *slog.Logger
+
+	// The port passes these to its Server; see Config.
+	Password     string
+	Login        func(user, password string) (prefix string, err error)
+	Now          func() time.Time
+	Budget       *connlimit.Budget
+	HeldBytesMax int64
 }
 
-// Port is the part of the Redis port that involves other nodes: it counts the subscribers
-// of the whole cluster, forwards commands to the first cell, and redirects clients at a shutdown. Every
-// node has one, because a node without a Redis port still responds to the others.
+// Port connects a Server to the cluster: it chooses the backend, counts the subscribers of all
+// nodes, and redirects clients at a shutdown. Every node has one, because a node that does not
+// open its port still responds to the others.
 type Port struct {
 	ctx  context.Context // ends when the node stops
 	cfg  PortConfig
 	open atomic.Pointer[openPort] // nil until the port is open
+	jobs sync.WaitGroup
 }
 
 // NewPort returns a port that is not open yet. ctx must end when the node stops.
@@ -59,9 +73,83 @@ func NewPort(ctx context.Context, cfg PortConfig) *Port {
 	return &Port{ctx: ctx, cfg: cfg}
 }
 
-// SetServer records the server that serves the port's clients, and its advertised address.
-func (p *Port) SetServer(server *Server, addr string) {
+// Open begins to serve clients on l. addr is the address at which they reach it. The node must have
+// joined its cell.
+func (p *Port) Open(l net.Listener, addr string) {
+	if p.cfg.TLS != nil {
+		l = tls.NewListener(l, p.cfg.TLS)
+	}
+	config := Config{
+		Password:     p.cfg.Password,
+		Login:        p.cfg.Login,
+		Now:          p.cfg.Now,
+		Log:          p.cfg.Log,
+		Budget:       p.cfg.Budget,
+		HeldBytesMax: p.cfg.HeldBytesMax,
+		Subscribers:  p.allSubscribers,
+		Channels:     p.allChannels,
+	}
+	var server *Server
+	if p.cfg.Cells.ID() == wire.FirstCell {
+		server = p.startOnReplica(config)
+	} else {
+		server = p.startForwarding(config)
+	}
 	p.open.Store(&openPort{server, addr})
+	p.jobs.Go(func() { _ = server.Serve(l) })
+}
+
+// startOnReplica returns a server for the keys of this node's own cell.
+func (p *Port) startOnReplica(config Config) *Server {
+	keys := NewKeySpace(KeySpaceConfig{Cluster: p.cfg.Cluster, Clock: p.cfg.Clock, CheckNode: p.cfg.CheckLog})
+	config.Backend, config.Applied, config.Contended = keys, p.appliedIndex, keys.Contended
+	server := New(config)
+	p.cfg.Cluster.FSM().SubscribeKeys(server.PublishEvents)
+	server.PublishEvents(p.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
+	p.jobs.Go(func() { p.closeClientsWhileStale(server) })
+	return server
+}
+
+// startForwarding returns a server that sends its commands to the first cell.
+func (p *Port) startForwarding(config Config) *Server {
+	forwarder := NewForwarder(p.ctx, p.sendToFirstCell, func() time.Duration { return p.cfg.Cells.Health().Silence(wire.FirstCell) })
+	config.Backend, config.Applied = forwarder, forwarder.Applied
+	config.Contended = func(string) bool { return true } // this node does not see the first cell's other writers
+	server := New(config)
+	p.jobs.Go(func() { forwarder.Run(server, p.cfg.Log) })
+	return server
+}
+
+// closeClientsWhileStale makes subscribers go to another node, because a node that does not follow the log gets no
+// messages.
+func (p *Port) closeClientsWhileStale(server *Server) {
+	for env.Sleep(p.ctx, p.cfg.Clock, staleCheckInterval) == nil {
+		if p.cfg.CheckLog() != nil {
+			server.CloseClients()
+		}
+	}
+}
+
+// appliedIndex returns the index of the last log entry that this node has applied.
+func (p *Port) appliedIndex() (index uint64) {
+	p.cfg.Cluster.FSM().View(func(st *store.Reader) { index = st.Index() })
+	return index
+}
+
+// Drain calls Server.Drain if the port is open.
+func (p *Port) Drain(ctx context.Context) {
+	if server := p.Server(); server != nil {
+		server.Drain(ctx.Done())
+	}
+}
+
+// Close closes the listener and the connections of an open port.
+func (p *Port) Close() { p.Server().Close() }
+
+// Wait returns when the port's goroutines have ended. Call it after Close, once the port's context has ended.
+func (p *Port) Wait() {
+	p.Server().Wait()
+	p.jobs.Wait()
 }
 
 // openPort is a Redis port that serves clients.
@@ -120,8 +208,8 @@ func (p *Port) RegisterPeerCalls(s *peer.Services) {
 	})
 }
 
-// SendToFirstCell is a SendFunc.
-func (p *Port) SendToFirstCell(ctx context.Context, wait time.Duration, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
+// sendToFirstCell is a SendFunc.
+func (p *Port) sendToFirstCell(ctx context.Context, wait time.Duration, req *wire.KeyForwardReq) (*wire.KeyForwardResp, error) {
 	return cells.Try(ctx, p.cfg.Cells, wire.FirstCell, callKeys, wait, req)
 }
 
@@ -142,8 +230,8 @@ func (p *Port) localChannels(prefix string) []string {
 	return p.Server().SubscribedChannels(prefix)
 }
 
-// Subscribers returns how many clients of all nodes have subscribed to each channel.
-func (p *Port) Subscribers(channels []string) []int {
+// allSubscribers returns how many clients of all nodes have subscribed to each channel.
+func (p *Port) allSubscribers(channels []string) []int {
 	counts := make([]int, len(channels))
 	for _, counted := range gatherSubscribers(p, callSubscribers, channels) {
 		for i := range min(len(counted), len(counts)) {
@@ -153,8 +241,8 @@ func (p *Port) Subscribers(channels []string) []int {
 	return counts
 }
 
-// AllChannels returns the channels that begin with prefix and have subscribers at any node.
-func (p *Port) AllChannels(prefix string) []string {
+// allChannels returns the channels that begin with prefix and have subscribers at any node.
+func (p *Port) allChannels(prefix string) []string {
 	names := slices.Concat(slices.Collect(maps.Values(gatherSubscribers(p, callChannels, prefix)))...)
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -166,7 +254,7 @@ func (p *Port) AllChannels(prefix string) []string {
 func gatherSubscribers[Q, A any](p *Port, call peer.Method[Q, A], req Q) map[string]A {
 	ctx, cancel := context.WithTimeout(p.ctx, roster.CallTimeout)
 	defer cancel()
-	_ = p.cfg.Barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
+	_ = p.cfg.Cluster.Barrier(ctx) // a node that has just joined may have subscribers; without a majority, count the reachable nodes
 	for end := p.cfg.Clock.Now() + 3*roster.CallTimeout; ; {
 		byCell := p.listUnfencedWorkers()
 		responses, _ := roster.CallWorkers(p.ctx, p.cfg.Roster, slices.Concat(byCell...), call, req)

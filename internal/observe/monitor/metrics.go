@@ -73,20 +73,10 @@ var (
 		"Bytes of all sessions, their items and the Redis keys, and their limit.",
 		"what",
 	)
-	metricDisk       = newMetricDesc("disk_free_bytes", "Free space on the file system of the data directory.")
-	metricMemory     = newMetricDesc("memory_limit_bytes", "Memory of the machine, or of the container or service if that is less.")
-	metricResponses  = newMetricDesc("responses_total", "Responses of this node to calls and queries, by error code.", "code")
-	metricRedisConns = newMetricDesc("redis_connections", "Connections of clients of the Redis protocol now.")
-	metricRedisMany  = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
-	metricRedisWork  = newMetricDesc(
-		"redis_overworked_total",
-		"Redis commands that were refused because they needed too much work at one time.",
-	)
-	metricRedisPaced = newMetricDesc(
-		"redis_paced_seconds_total",
-		"How long Redis requests were delayed, because their user was ahead of its share while others wrote.",
-	)
-	metricKeyQuota = newMetricDesc(
+	metricDisk      = newMetricDesc("disk_free_bytes", "Free space on the file system of the data directory.")
+	metricMemory    = newMetricDesc("memory_limit_bytes", "Memory of the machine, or of the container or service if that is less.")
+	metricResponses = newMetricDesc("responses_total", "Responses of this node to calls and queries, by error code.", "code")
+	metricKeyQuota  = newMetricDesc(
 		"key_quota_bytes",
 		"Bytes that the Redis keys with a prefix hold together, and their limit. Only prefixes with a limit have it.",
 		"prefix",
@@ -192,6 +182,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	src.collectReplication(to)
 	src.collectLinks(to)
 	src.collectGateways(to)
+	src.collectRedis(to)
 	src.collectBackups(to)
 	src.collectCells(to)
 	src.collectDatabase(to)
@@ -290,12 +281,6 @@ func (src *Sources) collectClients(to sink) {
 	}
 	for code, count := range outcomes {
 		to.counter(metricResponses, count, code.Label())
-	}
-	if src.Redis != nil {
-		to.gauge(metricRedisConns, float64(src.Redis.ClientCount()))
-		to.counter(metricRedisMany, src.Redis.ClientsRefused())
-		to.counter(metricRedisWork, src.Redis.CommandsRefusedForCost())
-		to.counter(metricRedisPaced, uint64(src.Redis.TotalPacingDelay().Seconds()))
 	}
 }
 

@@ -37,11 +37,6 @@ var (
 		"Connections of clients now, by protocol: quic, relay, websocket or redis.",
 		"gateway",
 	)
-	metricRedisCommands = newMetricDesc("redis_commands_total", "Commands of Redis clients.")
-	metricRedisFailed   = newMetricDesc(
-		"redis_failures_total",
-		"Commands of Redis clients that the node or the cluster refused, or whose outcome is unknown.",
-	)
 )
 
 // buildCommit returns the revision that the program was built from, or "" if it is unknown.
@@ -87,11 +82,5 @@ func (src *Sources) collectGateways(to sink) {
 	conns := src.UserPort.ConnCountsByProtocol()
 	for gateway, protocol := range gatewayProtocols {
 		to.gauge(metricGatewayConns, float64(conns[protocol]), gateway)
-	}
-	if src.Redis != nil {
-		all, failed := src.Redis.CommandCounts()
-		to.gauge(metricGatewayConns, float64(src.Redis.ClientCount()), "redis")
-		to.counter(metricRedisCommands, all)
-		to.counter(metricRedisFailed, failed)
 	}
 }

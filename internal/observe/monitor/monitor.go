@@ -99,15 +99,8 @@ type Sources struct {
 	// MissingHandlers counts the handlers for which work waits. It may be nil.
 	MissingHandlers func() int
 	// Apps is nil if the node has no web port.
-	Apps func() app.Stats
-	// Redis is nil if the node has no Redis port.
-	Redis interface {
-		ClientCount() int
-		ClientsRefused() uint64
-		CommandCounts() (all, failed uint64)
-		CommandsRefusedForCost() uint64
-		TotalPacingDelay() time.Duration
-	}
+	Apps  func() app.Stats
+	Redis RedisSource // nil if the node has no Redis port
 }
 
 // Monitor reports the health of a node from the beginning of its start to the end of its

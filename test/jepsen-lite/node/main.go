@@ -84,7 +84,7 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	f.StringVar(&cfg.PKI, "pki", "", "directory with the cluster's certificates")
 	f.StringVar(&cfg.UserAddr, "user-addr", "", "where it listens for clients")
 	f.StringVar(&cfg.MgmtAddr, "mgmt-addr", "", "where it listens for nodes")
-	f.StringVar(&cfg.RedisAddr, "redis-addr", "", "where it listens for clients of the Redis protocol")
+	f.StringVar(&cfg.Redis.Addr, "redis-addr", "", "where it listens for clients of the Redis protocol")
 	f.StringVar(&cfg.AdvertiseUser, "advertise-user-addr", "", "the address for clients")
 	f.StringVar(&cfg.AdvertiseMgmt, "advertise-mgmt-addr", "", "the address for nodes")
 	f.StringVar(&join, "join", "", "management addresses, with commas between")
@@ -105,8 +105,8 @@ func parse(args []string, s *switches, out io.Writer) (cfg server.Config, socket
 	cfg.Authorize = func(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 		return handlers.Identity{Name: string(r.Credentials)}, nil
 	}
-	if cfg.RedisAddr != "" {
-		cfg.RedisPassword = control.RedisPassword
+	if cfg.Redis.Addr != "" {
+		cfg.Redis.Password = control.RedisPassword
 	}
 	cfg.HoldNotice = func(n server.DeathNotice) { hold(n, control.Notices(socket)) }
 	cfg.ReplaceDeadAfter, cfg.SleepAfter = replaceDeadAfter, control.SleepAfter

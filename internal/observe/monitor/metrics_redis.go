@@ -1,0 +1,44 @@
+package monitor
+
+import "time"
+
+// RedisSource has the counters of a Redis port.
+type RedisSource interface {
+	ClientCount() int
+	ClientsRefused() uint64
+	CommandCounts() (all, failed uint64)
+	CommandsRefusedForCost() uint64
+	TotalPacingDelay() time.Duration
+}
+
+var (
+	metricRedisConns = newMetricDesc("redis_connections", "Connections of clients of the Redis protocol now.")
+	metricRedisMany  = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
+	metricRedisWork  = newMetricDesc(
+		"redis_overworked_total",
+		"Redis commands that were refused because they needed too much work at one time.",
+	)
+	metricRedisPaced = newMetricDesc(
+		"redis_paced_seconds_total",
+		"How long Redis requests were delayed, because their user was ahead of its share while others wrote.",
+	)
+	metricRedisCommands = newMetricDesc("redis_commands_total", "Commands of Redis clients.")
+	metricRedisFailed   = newMetricDesc(
+		"redis_failures_total",
+		"Commands of Redis clients that the node or the cluster refused, or whose outcome is unknown.",
+	)
+)
+
+func (src *Sources) collectRedis(to sink) {
+	if src.Redis == nil {
+		return
+	}
+	to.gauge(metricRedisConns, float64(src.Redis.ClientCount()))
+	to.counter(metricRedisMany, src.Redis.ClientsRefused())
+	to.counter(metricRedisWork, src.Redis.CommandsRefusedForCost())
+	to.counter(metricRedisPaced, uint64(src.Redis.TotalPacingDelay().Seconds()))
+	all, failed := src.Redis.CommandCounts()
+	to.gauge(metricGatewayConns, float64(src.Redis.ClientCount()), "redis")
+	to.counter(metricRedisCommands, all)
+	to.counter(metricRedisFailed, failed)
+}
