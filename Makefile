@@ -16,17 +16,21 @@ FEWER_GCS = -toolexec 'env GOGC=400'
 
 .DEFAULT_GOAL := help
 
-# Tests are in three tiers: make test, make check and make soak. Each suite has a file suite.mk in its folder,
-# which adds it to CHECK or SOAK. NAME.needs lists what a suite of SOAK cannot install; see test/soak.sh.
+# Tests are in three tiers: make test, make check and make soak. A folder of tests defines its targets in a file suite.mk.
+# Each target is in CHECK, or is a part of a suite in test/soak.mk.
 CHECK      := test-all race
-SOAK       := test-long race-others fuzz-smoke
 BENCHMARKS :=
-race-others.needs = cc
+
+EVERYDAY = build demo jepsen example-workers example-chat example-game test check soak fmt lint generate jsclient bench release help-more
 
 .PHONY: help
-help: ## show this list
-	@awk -f test/help.awk -v everyday='build test check soak demo help' \
-	  -v check='$(CHECK)' -v soak='$(SOAK)' -v benchmarks='$(BENCHMARKS)' $(MAKEFILE_LIST)
+help:
+	@awk -f test/help.awk -v only='$(EVERYDAY)' $(MAKEFILE_LIST)
+
+.PHONY: help-more
+help-more: ## list the other targets: suites, their parts, and benchmarks
+	@awk -f test/help.awk -v except='$(EVERYDAY)' \
+	  -v check='$(CHECK)' -v soak='$(SOAK)' -v long='$(LONG_RUNS)' -v benchmarks='$(BENCHMARKS)' $(MAKEFILE_LIST)
 
 .PHONY: build
 build: ## build bin/baton
@@ -38,7 +42,7 @@ RELEASE = $(or $(VERSION),$(shell sed -n 's/^appVersion: //p' deploy/helm/baton/
 TOOLS ?= $(CURDIR)/bin/tools
 
 .PHONY: release
-release: ## archives, deb, rpm, the npm and Python packages and the Helm chart in dist/, with checksums; installs what it needs
+release: ## archives, packages and the Helm chart in dist/, with checksums
 	TOOLS=$(TOOLS) deploy/package/release.sh $(RELEASE)
 
 .PHONY: release-native
@@ -46,11 +50,11 @@ release-native: ## only the archive, deb and rpm for this machine
 	TOOLS=$(TOOLS) deploy/package/release.sh $(RELEASE) $$($(GO) env GOOS)_$$($(GO) env GOARCH)
 
 .PHONY: demo
-demo: build ## three real nodes, live sessions and a stream, a partition, kills, restarts, and a verdict
+demo: build ## three real nodes under load, a partition, kills, and a verdict
 	bin/baton demo
 
 .PHONY: example-workers
-example-workers: ## a stream of tokens through a drain, a partition and a kill, on three voters and three workers of cmd/node
+example-workers: ## a stream through a drain, a partition and a kill, on six nodes of cmd/node
 	$(GO) build $(FEWER_GCS) -o bin/example/ ./cmd/node ./examples/workers
 	bin/example/workers bin/example/node
 
@@ -59,7 +63,7 @@ example-game: build sdk ## a multiplayer game in TypeScript on three nodes; need
 	cd examples/game && npm install --no-fund --no-audit --loglevel=error && ../../bin/baton dev -- node --import tsx main.ts
 
 .PHONY: example-chat chat-page
-example-chat: build chat-page ## a chat with the AI SDK's useChat on three nodes, with or without a model; needs Node.js
+example-chat: build chat-page ## a chat with the AI SDK's useChat on three nodes; needs Node.js
 	cd examples/chat && ../../bin/baton dev -- node --import tsx main.ts
 
 chat-page: sdk
@@ -86,7 +90,7 @@ TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .X
 test test-all race check-computing: export RAPID_SEED = 1
 
 .PHONY: test
-test: ## while you work: all tests that start no node, and one of three real nodes; two minutes
+test: ## while you work: the quick Go tests; two minutes
 	@GOGC=400 $(GOTEST) -short ./store $(filter-out $(NODE_PACKAGES),$(TESTED))
 
 .PHONY: test-all
@@ -106,7 +110,7 @@ WAITING = test-python-quick test-sdk check-web test-all race
 COMPUTING = vet fmt-check $(LINT) check-sim
 
 .PHONY: check
-check: build generate-check ## before a change lands, and in CI: also real nodes, simulations, the race detector and the SDKs; under 20 minutes
+check: build generate-check ## before a change lands: also real nodes, simulations, races and the SDKs
 	$(MAKE) --no-print-directory -j2 check-waiting check-computing
 	$(MAKE) --no-print-directory $(filter-out $(WAITING) $(COMPUTING),$(CHECK))
 
@@ -118,17 +122,12 @@ check-computing:
 	nice $(MAKE) $(COMPUTING)
 	nice $(GOTEST) -short ./test/sim
 
-.PHONY: soak
-soak: ## before a release: every other suite, or those in SOAK="mutants explore", with a table of the results; hours
-	@MAKE='$(MAKE)' test/soak.sh $(foreach suite,$(SOAK),'$(suite) $($(suite).needs)')
-
-.PHONY: list-soak
-list-soak:
-	@echo $(SOAK)
+# Other parts of make soak run all tests of these packages.
+SOAKED_APART = ./test/sim ./test/explore% ./test/matrix ./test/deploy ./test/paths ./test/tutorials
 
 .PHONY: test-long
-test-long: ## make test-all, with the tests that it skips because they take long
-	$(GOTEST) -timeout 1h $(LONGEST) ./...
+test-long: ## the Go tests with new seeds, and with those that make check skips because they take long
+	$(GOTEST) -timeout 1h $(filter-out $(SOAKED_APART),$(LONGEST) $(TESTED))
 	cd test/jepsen-lite && $(GOTEST) ./...
 
 # Under the race detector, the real nodes of one test of these packages need the whole of a small machine.
@@ -148,7 +147,7 @@ vet: ## go vet in all modules
 	@set -e; for m in $(MODULES); do (cd $$m && $(GO) vet $(FEWER_GCS) ./...); done
 
 .PHONY: lint
-lint: ## staticcheck in all modules, in the version that tools/go.mod pins; go vet for macOS
+lint: ## staticcheck in all modules, and go vet for macOS
 	GOOS=darwin $(GO) vet ./...
 	cd tools && $(GO) build -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
 	@set -e; for m in $(MODULES); do (cd $$m && "$(CURDIR)/bin/staticcheck" ./...); done
@@ -158,7 +157,7 @@ lint-workflow: ## actionlint on the GitHub Actions workflow; not part of make ch
 	$(GO) run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
 .PHONY: fmt
-fmt: ## format all code with golines, prettier and ruff, or only LANGUAGES="go javascript python"; installs what it needs
+fmt: ## format all code, or only LANGUAGES="go javascript python"
 	TOOLS=$(TOOLS) tools/format.sh
 
 .PHONY: fmt-check
@@ -179,7 +178,7 @@ sdk: ## build the TypeScript SDK, if Node.js 20 or later is installed
 	then cd sdk/typescript && npm install --prefer-offline --no-fund --no-audit --loglevel=error && npm run --silent build; fi
 
 .PHONY: jsclient
-jsclient: sdk ## write the client that nodes serve as /baton.js again, after a change of sdk/typescript; needs Node.js
+jsclient: sdk ## write /baton.js again, after a change of the client in sdk/typescript
 	cd sdk/typescript && npm run --silent minify -- --outfile=../../internal/gateway/web/jsclient/baton.mjs
 
 .PHONY: fuzz-smoke
@@ -191,4 +190,4 @@ fuzz-smoke: ## run every fuzz target for FUZZTIME=10s
 	  done; \
 	done
 
-include $(wildcard sdk/*/suite.mk test/*/suite.mk)
+include test/soak.mk $(wildcard sdk/*/suite.mk test/*/suite.mk)

@@ -1,5 +1,6 @@
-# Prints the targets of the makefiles that have a comment after "##", by group.
-# The variables everyday, check, soak and benchmarks list the targets of these groups.
+# Prints the targets of the makefiles that have a comment after "##".
+# With the variable "only", it prints the targets in that list, in its order. Otherwise it prints those that are not in
+# "except", by group: the variables check, soak, long and benchmarks list the targets of their groups.
 
 function assign(targets, g,    names, i, n) {
 	n = split(targets, names, " ")
@@ -8,18 +9,25 @@ function assign(targets, g,    names, i, n) {
 
 BEGIN {
 	FS = ":.*## "
-	groups = split("Every day|Parts of make check|Suites of make soak|Benchmarks and measurements|Other targets", title, "|")
-	assign(everyday, 1)
-	assign(check, 2)
-	assign(soak, 3)
-	assign(benchmarks, 4)
+	groups = split("Parts of make check|Suites of make soak|Parts of these suites|Long runs|Benchmarks and measurements|Other targets", title, "|")
+	assign(check, 1)
+	assign(soak, 2)
+	assign(long, 4)
+	assign(benchmarks, 5)
+	assign(except, 0)
 }
 
 /^[a-z-]+:.*## / {
-	g = ($1 in group) ? group[$1] : ($1 ~ /^bench/ ? 4 : 5)
-	text[g] = text[g] sprintf("  %-16s %s\n", $1, $2)
+	line[$1] = sprintf("  %-20s %s\n", $1, $2)
+	if ($1 in group) g = group[$1]
+	else if ($1 ~ /^bench/) g = 5
+	else if (FILENAME ~ /suite\.mk$/ || $1 ~ /^(test|fuzz)-/) g = 3
+	else g = 6
+	text[g] = text[g] line[$1]
 }
 
 END {
-	for (g = 1; g <= groups; g++) printf "%s%s:\n%s", (g > 1 ? "\n" : ""), title[g], text[g]
+	n = split(only, names, " ")
+	for (i = 1; i <= n; i++) printf "%s", line[names[i]]
+	if (n == 0) for (g = 1; g <= groups; g++) printf "%s%s:\n%s", (g > 1 ? "\n" : ""), title[g], text[g]
 }

@@ -40,8 +40,7 @@ jobs:
           cache-dependency-path: '**/go.sum'
       - run: make lint
 
-  # Each suite of make soak is a job of its own, because together they take longer than one job may. All jobs of a run
-  # check out the same commit.
+  # Each suite of make soak, and each long run, is a job of its own. All jobs of a run check out the same commit.
   soak-suites:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
@@ -51,7 +50,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - id: list
-        run: echo "suites=$(make -s list-soak | jq -Rc 'split(" ")')" >>"$GITHUB_OUTPUT"
+        run: echo "suites=$(make -s list-weekly | jq -Rc 'split(" ")')" >>"$GITHUB_OUTPUT"
 
   soak:
     needs: soak-suites
@@ -72,4 +71,4 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
-      - run: make soak SOAK=${{ matrix.suite }}
+      - run: make soak SOAK=${{ matrix.suite }} SLOWDOWN=3 # a new runner first installs and compiles everything

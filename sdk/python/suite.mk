@@ -1,12 +1,14 @@
 CHECK += test-python-quick
-SOAK += test-python test-python-streams test-langgraph-long
-test-langgraph-long.needs = python3
-test-python.needs = python3
-test-python-streams.needs = python3 node npm
+
+.PHONY: python-tools python-package
+python-tools:
+	sdk/python/tests/setup.sh tools
+
+python-package: python-tools
+	sdk/python/tests/setup.sh
 
 .PHONY: test-python
-test-python: build ## the Python package, installed with pip: client, handlers, LangGraph and examples/fastapi against three nodes; installs what it needs
-	sdk/python/tests/setup.sh
+test-python: build python-package ## the Python package, installed with pip: client, handlers, LangGraph and examples/fastapi against three nodes; installs what it needs
 	bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton sdk/python/tests/typing_checks.py examples/fastapi/main.py
 	bin/python-env/bin/pytest -q sdk/python
 
@@ -17,14 +19,12 @@ test-python-quick: build ## the quick tests of the Python package, which start n
 	else echo 'SKIPPED: the tests of the Python package, which need Python 3.11 or later with venv'; fi
 
 .PHONY: test-python-streams
-test-python-streams: build sdk ## make test-sdk-streams, with handlers in Python
-	sdk/python/tests/setup.sh tools
+test-python-streams: build sdk python-tools ## make test-sdk-streams, with handlers in Python
 	cd sdk/typescript && BATON_PYTHON="$(CURDIR)/bin/python-env/bin/python" PYTHONPATH="$(CURDIR)/sdk/python/src" node --test-reporter=spec test/e2e-streams.js
 
 LANGGRAPH_PYTHON = BATON_BIN="$(CURDIR)/bin/baton" PYTHONPATH=sdk/python/src bin/python-env/bin/python
 
 .PHONY: test-langgraph-long
-test-langgraph-long: build ## many such agents, with new seeds; then they must fail without each of the adapter's main fixes
-	sdk/python/tests/setup.sh tools
+test-langgraph-long: build python-tools ## many such agents, with new seeds; then they must fail without each of the adapter's main fixes
 	BATON_SEED=$${BATON_SEED:-$$(date +%s)} $(LANGGRAPH_PYTHON) sdk/python/tests/graphs/differential.py 1000
 	$(LANGGRAPH_PYTHON) sdk/python/tests/graphs/faults.py

@@ -1,10 +1,4 @@
 CHECK += test-sdk
-SOAK += test-sdk-slow test-sdk-streams test-page-histories test-ai-differential test-yjs-scripts
-test-yjs-scripts.needs = node npm
-test-ai-differential.needs = node npm
-test-page-histories.needs = node npm
-test-sdk-streams.needs = node npm
-test-sdk-slow.needs = node npm
 
 .PHONY: test-sdk
 test-sdk: build ## the TypeScript SDK and its examples, also from its package against three nodes; installs what it needs
@@ -13,8 +7,9 @@ test-sdk: build ## the TypeScript SDK and its examples, also from its package ag
 	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
 
 .PHONY: test-sdk-slow
-test-sdk-slow: ## make test-sdk, with the scenarios of the test kits on real nodes, workflows through kills, random conversations, and long random histories
-	BATON_SLOW=1 $(MAKE) test-sdk
+test-sdk-slow: build sdk ## the scenarios of the test kits on real nodes, workflows through kills, and long random histories of games
+	cd sdk/typescript && BATON_BIN="$(CURDIR)/bin/baton" BATON_SLOW=1 node --test --test-concurrency=1 --test-reporter=spec \
+	  test/e2e-scenarios.js test/e2e-workflows.js test/e2e-memory.js
 
 .PHONY: test-sdk-streams
 test-sdk-streams: build sdk ## streams between pages and TypeScript handlers on real nodes, through moves, deploys, kills and a handoff between cells

@@ -1,5 +1,3 @@
-SOAK += test-backup test-export
-
 .PHONY: test-backup
 test-backup: build sdk ## continuous backups to SeaweedFS and MinIO, over a link that breaks and stalls: the loss of all disks under load, restores to a moment with open pages, and Prometheus's alert; installs what it needs
 	test/backup/setup.sh

@@ -49,8 +49,7 @@ bench-overload: sdk ## the calls that are served in time at three times the capa
 	@$(GO) run ./test/bench/overload $(PEER)
 
 .PHONY: bench-python
-bench-python: build sdk ## processor time of a durable call of a Python handler beside that of a TypeScript one; installs what it needs
-	sdk/python/tests/setup.sh
+bench-python: build sdk python-package ## processor time of a durable call of a Python handler beside that of a TypeScript one; installs what it needs
 	node test/bench/languages/calls.mjs
 
 .PHONY: bench-peers

@@ -1,6 +1,3 @@
-SOAK += test-capacity
-test-capacity.needs = linux
-
 CAPACITY ?=
 
 .PHONY: test-capacity

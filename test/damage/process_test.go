@@ -26,7 +26,7 @@ type cluster struct {
 // TestEachKindOfFile runs the story of TestDamagedVoter in test/sim on real processes, once for each kind of file.
 func TestEachKindOfFile(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes minutes: make test-damage")
+		t.Skip("takes minutes: make test-long")
 	}
 	bin := filepath.Join(t.TempDir(), "baton")
 	if out, err := exec.Command("go", "build", "-o", bin, "../../cmd/baton").CombinedOutput(); err != nil {

@@ -1,7 +1,3 @@
-SOAK += test-install test-helm
-test-install.needs = root ip
-test-helm.needs = root ip apt-get
-
 # These tests run in namespaces of their own, so no process, mount or address outlives them.
 ISOLATED = PATH="$(TOOLS)/kubernetes/bin:$$PATH" BATON_DIST=$(CURDIR)/dist $(GO) test -count=1 -v -timeout 20m \
   -exec 'unshare --net --uts --mount --pid --fork --kill-child --mount-proc' ./test/install

@@ -1,18 +1,17 @@
 CHECK += check-jepsen
-SOAK += jepsen-long jepsen-cells
 
 DURATION ?= 60s
 JEPSEN   ?=
 
 .PHONY: jepsen
-jepsen: ## partitions, kills and other faults on real nodes, and a verdict, for DURATION=60s; flags in JEPSEN="--seed 7 --namespaces"
+jepsen: ## partitions and kills on real nodes; DURATION=60s JEPSEN="--seed 7"
 	@$(MAKE) --no-print-directory sdk || echo 'The TypeScript SDK could not be built. The run goes on.'
 	cd test/jepsen-lite && $(GO) run . -duration $(DURATION) $(JEPSEN)
 
 .PHONY: jepsen-long
-jepsen-long: ## make jepsen for five minutes, and for one with a network for each node
-	$(MAKE) jepsen DURATION=300s JEPSEN=--nodes=4
-	$(MAKE) jepsen DURATION=60s JEPSEN=--namespaces
+jepsen-long: sdk ## make jepsen for five minutes, and for one with a network for each node
+	cd test/jepsen-lite && $(GO) run . -duration 300s --nodes=4
+	cd test/jepsen-lite && $(GO) run . -duration 60s --namespaces
 
 .PHONY: jepsen-cells
 jepsen-cells: sdk ## the same load while a cluster grows to three cells and shrinks back, with faults aimed at the handoffs

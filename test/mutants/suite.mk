@@ -1,6 +1,3 @@
-SOAK += mutants mutants-jepsen
-mutants-jepsen.needs = node npm
-
 MUTANTS ?= 1
 
 .PHONY: mutants

@@ -1,6 +1,3 @@
-SOAK += test-redis
-test-redis.needs = node npm python3
-
 .PHONY: test-redis
 test-redis: build ## Express, Django, PHP, scs, ioredis and go-redis against three nodes that are killed and restarted, and the same random commands to a Redis; installs what it needs
 	test/redis/setup.sh

@@ -6,25 +6,27 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// makefiles is what the tests below need to know of the Makefile and of each suite.mk.
+// makefiles is what the tests below need to know of the Makefile and of the files that it includes.
 type makefiles struct {
 	lists map[string][]string // by variable, such as SOAK
 	rules map[string]string   // the prerequisites and the recipe of each target
-	// suites has the file of each target that make help shows, if that is a suite.mk or the target is named test-….
+	// suites has the file of each target with a help text, if that is a suite.mk or the target is named test-….
 	suites map[string]string
 }
 
 var (
-	makeList = regexp.MustCompile(`(?m)^([A-Z_]+) *[:+]?= *(.*)$`)
+	makeList = regexp.MustCompile(`(?m)^([A-Z_]+|[a-z-]+\.minutes) *[:+]?= *(.*)$`)
 	makeRule = regexp.MustCompile(`(?m)^([a-z-]+):([^#\n]*)(## .*)?\n((?:\t.*\n)*)`)
 	makeCall = regexp.MustCompile(`\$\(MAKE\)(.*)`)
 )
@@ -33,7 +35,7 @@ func readMakefiles(t *testing.T) makefiles {
 	paths, err := filepath.Glob("*/*/suite.mk")
 	rig.Must(t, err)
 	m := makefiles{lists: map[string][]string{}, rules: map[string]string{}, suites: map[string]string{}}
-	for _, path := range append(paths, "Makefile") {
+	for _, path := range append(paths, "Makefile", "test/soak.mk") {
 		text, err := os.ReadFile(path)
 		rig.Must(t, err)
 		for _, list := range makeList.FindAllStringSubmatch(string(text), -1) {
@@ -41,8 +43,9 @@ func readMakefiles(t *testing.T) makefiles {
 		}
 		for _, rule := range makeRule.FindAllStringSubmatch(string(text), -1) {
 			name := rule[1]
-			m.rules[name] += rule[2] + "\n" + rule[4]
-			if rule[3] != "" && (path != "Makefile" || strings.HasPrefix(name, "test-")) {
+			prerequisites, recipe, _ := strings.Cut(m.rules[name], "\n")
+			m.rules[name] = prerequisites + rule[2] + "\n" + recipe + rule[4]
+			if rule[3] != "" && (filepath.Base(path) == "suite.mk" || strings.HasPrefix(name, "test-")) {
 				m.suites[name] = path
 			}
 		}
@@ -87,10 +90,10 @@ var skippedWithout = regexp.MustCompile(`Getenv\("(BATON_\w+)"\) == "".*\{\s+\w+
 func TestEachSuiteHasATier(t *testing.T) {
 	t.Chdir(root)
 	m := readMakefiles(t)
-	run := m.reach(slices.Concat(m.lists["CHECK"], m.lists["SOAK"]))
+	run := m.reach(slices.Concat(m.lists["CHECK"], m.lists["SOAK"], m.lists["LONG_RUNS"]))
 	for target, path := range m.suites {
 		if run[target] == "" && !m.isBenchmark(target) {
-			t.Errorf("%s: the suite %s is in no tier; add it to CHECK or SOAK", path, target)
+			t.Errorf("%s: the suite %s is in no tier; add it to CHECK, or to a suite in test/soak.mk", path, target)
 		}
 	}
 
@@ -111,7 +114,43 @@ func TestEachSuiteHasATier(t *testing.T) {
 	for _, folder := range folders {
 		dir := filepath.Join("test", folder.Name())
 		if folder.IsDir() && !isPackageOfMainModule(dir) && !exists(filepath.Join(dir, "suite.mk")) {
-			t.Errorf("%s is in no tier; give it a suite.mk that adds its target to CHECK or SOAK", dir)
+			t.Errorf("%s is in no tier; give it a suite.mk with a target", dir)
+		}
+	}
+}
+
+func TestSoakFitsItsTime(t *testing.T) {
+	const minutesMax = 150
+	t.Chdir(root)
+	m := readMakefiles(t)
+	total := 0
+	for _, suite := range m.lists["SOAK"] {
+		minutes, err := strconv.Atoi(strings.Join(m.lists[suite+".minutes"], " "))
+		if err != nil || minutes <= 0 {
+			t.Errorf("the suite %s has no time limit; set %[1]s.minutes in test/soak.mk", suite)
+		}
+		total += minutes
+	}
+	if total > minutesMax {
+		t.Errorf("the time limits of make soak add up to %d minutes, want at most %d", total, minutesMax)
+	}
+}
+
+func TestHelpFitsOneScreen(t *testing.T) {
+	const linesMax, columnsMax = 24, 100
+	t.Chdir(root)
+	cmd := exec.Command("make", "help")
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // without the flags of a make that runs this test
+	out, err := cmd.Output()
+	rig.Must(t, err)
+	lines := strings.Split(strings.TrimSuffix(string(out), "\n"), "\n")
+	targets := readMakefiles(t).lists["EVERYDAY"]
+	if len(lines) != len(targets) || len(lines) > linesMax {
+		t.Errorf("make help prints %d lines for %d targets, want one for each and at most %d", len(lines), len(targets), linesMax)
+	}
+	for _, line := range lines {
+		if len(line) > columnsMax {
+			t.Errorf("a line of make help has more than %d columns: %s", columnsMax, line)
 		}
 	}
 }

@@ -1,5 +1,3 @@
-SOAK += test-traces
-
 .PHONY: test-traces
 test-traces: ## a real OpenTelemetry Collector, which this builds, receives a whole trace from three nodes
 	cd test/traces/collector && $(GO) build -o ../../../bin/otelcol .

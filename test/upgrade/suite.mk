@@ -1,6 +1,3 @@
-SOAK += test-upgrade
-test-upgrade.needs = git node npm python3
-
 # In a mount namespace of its own, the test can give its nodes small volumes.
 UPGRADE_MOUNTS = $(shell unshare -rm true 2>/dev/null && echo "-exec 'unshare -rm env BATON_MOUNTS=1'")
 

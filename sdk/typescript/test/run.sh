@@ -9,11 +9,8 @@ npm run --silent minify | cmp -s - ../../internal/gateway/web/jsclient/baton.mjs
   { echo 'the client that nodes serve is not the one of sdk/typescript: run make jsclient' >&2; exit 1; }
 npm test
 node --test --test-reporter=spec test/e2e.js
-[ -z "$BATON_SLOW" ] || node --test --test-reporter=spec test/e2e-scenarios.js
-[ -z "$BATON_SLOW" ] || node --test --test-reporter=spec test/e2e-workflows.js
 node --test --test-reporter=spec test/e2e-memory.js
 node --test --test-reporter=spec test/page-histories.js
-[ -z "$BATON_SLOW" ] || node --test --test-reporter=spec test/ai-differential.js
 cd ../../examples/chat
 ./install.sh
 npm test

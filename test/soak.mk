@@ -1,0 +1,68 @@
+# The suites of make soak. The parts of a suite share one rig, which make builds and installs once for all of them.
+# A new scenario joins a suite.
+#
+# NAME.minutes is a suite's time limit on two idle cores. The limits of SOAK add up to at most two and a half hours.
+# NAME.needs lists what a suite cannot install; see test/soak.sh.
+
+SOAK      := soak-go race-others soak-sim mutants soak-jepsen soak-sdk soak-web soak-operations test-disk soak-install
+LONG_RUNS := test-capacity test-endurance
+
+.PHONY: soak
+soak: ## before a release: the long suites, or SOAK="soak-sim mutants"; 2.5 hours
+	@MAKE='$(MAKE)' test/soak.sh $(foreach suite,$(SOAK),'$(suite) $(or $($(suite).minutes),0) $($(suite).needs)')
+
+.PHONY: list-weekly
+list-weekly:
+	@echo $(SOAK) $(LONG_RUNS)
+
+.PHONY: soak-go
+soak-go.minutes = 17
+soak-go: test-long fuzz-smoke ## the long Go tests, and fuzzing
+
+race-others.minutes = 12
+race-others.needs = cc
+
+# These parts have no deadlines in real time, and most use one processor, so two run at a time.
+.PHONY: soak-sim
+soak-sim.minutes = 18
+soak-sim: ## all that runs in virtual time: the simulation, the explorer and the matrix
+	$(MAKE) -j2 -O SEEDS=$(SEEDS) test-blockages sim-others sim-streams sim-workflows sim-cells sim-archive sim-damage test-zones matrix sim explore
+
+mutants.minutes = 15
+
+.PHONY: soak-jepsen
+soak-jepsen.minutes = 18
+soak-jepsen.needs = node npm
+soak-jepsen: jepsen-long jepsen-cells mutants-jepsen ## jepsen-lite on one cell, on three, and on planted faults
+
+.PHONY: soak-sdk
+soak-sdk.minutes = 18
+soak-sdk.needs = node npm python3 curl
+soak-sdk: test-paths test-tutorials ## both SDKs, their adapters and the tutorials, on real nodes
+soak-sdk: test-sdk-slow test-sdk-streams test-page-histories test-ai-differential test-yjs-scripts
+soak-sdk: test-python test-python-streams test-langgraph-long
+
+.PHONY: soak-web
+soak-web.minutes = 12
+soak-web.needs = node npm
+soak-web: test-web test-web-streams test-game test-chat test-yjs test-react test-proxies ## pages in real browsers
+
+.PHONY: soak-operations
+soak-operations.minutes = 15
+soak-operations.needs = git node npm python3
+soak-operations: test-upgrade test-backup test-export test-erasure ## upgrades, backups, erasure, monitoring and Redis clients
+soak-operations: test-prometheus test-traces test-redis
+
+test-disk.minutes = 18
+test-disk.needs = mounts
+
+.PHONY: soak-install
+soak-install.minutes = 7
+soak-install.needs = root ip apt-get
+soak-install: test-install test-helm ## the release's packages and its Helm chart
+
+test-capacity.minutes = 120
+test-capacity.needs = linux
+
+test-endurance.minutes = 100
+test-endurance.needs = linux node npm
