@@ -16,8 +16,7 @@ import (
 //
 //   - an error that matches that of ctx, and [Session.Err];
 //   - [CodeUnknownMethod], [CodeNotReadOnly], and the error for a method that has crashed its processes;
-//   - [CodeTooMany] if the client follows 64 queries of the session already;
-//   - an error that asks for an upgrade, if the session's owner runs release 0.3.
+//   - [CodeTooMany] if the client follows 64 queries of the session already.
 func (s *Session) Follow(ctx context.Context, method string, payload []byte) iter.Seq2[[]byte, error] {
 	return s.s.Follow(ctx, method, payload)
 }

@@ -16,8 +16,8 @@ type BackupStatus struct {
 	// Last is the newest moment that can be restored of each cell. It is zero if none is known. It falls behind while no write
 	// arrives, so judge a continuous backup by UnarchivedUS.
 	Last time.Time `json:"last,omitzero"`
-	// First is the oldest moment that can be restored of each cell. It is zero if none is known, as until an upgrade from
-	// release 0.3 is finalized. Bytes is the size of the present chains, under the same condition.
+	// First is the oldest moment that can be restored of each cell. It is zero if none is known. Bytes is the size of the
+	// present chains.
 	First time.Time `json:"first,omitzero"`
 	Bytes uint64    `json:"bytes,omitempty"`
 	// Losses lists the moments that cannot be restored because their files are missing or cut short.
@@ -97,7 +97,7 @@ type BaseRequest struct {
 }
 
 // RequestBase makes a cell write a new base of its continuous backup, and does not wait for it. With several cells, use
-// [Client.InCell]. Errors: BAD_REQUEST (the cluster has no continuous backup), UPGRADE_NOT_FINAL, RETRY.
+// [Client.InCell]. Errors: BAD_REQUEST (the cluster has no continuous backup), RETRY.
 func (a *Client) RequestBase(ctx context.Context) (BaseRequest, error) {
 	return call(ctx, a, MethodRequestBase, struct{}{})
 }

@@ -52,8 +52,7 @@ func (p BackupPause) String() string {
 }
 
 // BackupPolicyChange holds new values for the fields of a [BackupPolicy]. A nil field keeps its value, except that a new
-// Target removes the former Endpoint, Region, SSE and SSEKey, and a new SSE removes the former SSEKey. The last three
-// need feature level 3.
+// Target removes the former Endpoint, Region, SSE and SSEKey, and a new SSE removes the former SSEKey.
 type BackupPolicyChange struct {
 	Target     *string   `json:"target,omitempty"`
 	Endpoint   *string   `json:"endpoint,omitempty"`

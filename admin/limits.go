@@ -67,7 +67,7 @@ func (a *Client) Limits(ctx context.Context) (Limits, error) {
 
 // SetLimits changes the cluster's limits, and returns all of them. A budget may be set
 // below the current usage; sessions can then only shrink. It returns BAD_REQUEST if a value is
-// out of range, and UPGRADE_NOT_FINAL for a Tuning below feature level 3.
+// out of range.
 func (a *Client) SetLimits(ctx context.Context, c LimitsChange) (Limits, error) {
 	return call(ctx, a, MethodSetLimits, c)
 }

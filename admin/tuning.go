@@ -1,7 +1,7 @@
 package admin
 
 // Tuning holds the settings of the cluster that say how its nodes behave. A field that is 0 or nil is not set. Until an
-// operator has set a field, each node follows its own configuration. Setting a field needs feature level 3.
+// operator has set a field, each node follows its own configuration.
 type Tuning struct {
 	// TargetVoters is how many servers of each cell vote, from 1 to 15. A lower number takes no vote from a running node.
 	TargetVoters uint32 `json:"target_voters,omitempty"`

@@ -52,12 +52,10 @@ func TestChoiceAmongLocalNodes(t *testing.T) {
 		}
 	}
 
-	real := leaveNode(t, t.TempDir(), "a", "127.0.0.1:1")
-	rig.Must(t, real.write(defaultDataDir(con)))
-	want("a node of release 0.3", "uses 127.0.0.1:1 "+real.PKI)
+	real := start("a", "127.0.0.1:1", asIs)
+	want("one node", "uses 127.0.0.1:1 "+real.PKI)
 
 	other := leaveNode(t, defaultDataDir(con), "b", "127.0.0.1:2")
-	rig.Must(t, real.write(defaultDataDir(con)))
 	rig.Must(t, other.record(con))
 	want("a second cluster", "2 clusters", "--addr 127.0.0.1:1 --pki "+real.PKI+" for cluster aaaa", "--addr 127.0.0.1:2")
 	m["BATON_ADDR"] = "127.0.0.1:1"

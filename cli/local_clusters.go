@@ -72,9 +72,6 @@ func listLocalDataDirs(con *console) []string {
 	dirs := []string{systemDataDir}
 	if own := defaultDataDir(con); own != "" {
 		dirs = append(dirs, own)
-		if n, err := readLocalNode(own); err == nil { // a node of release 0.3 leaves a copy of its file there
-			dirs = append(dirs, n.Data)
-		}
 	}
 	for _, link := range listNodeLinks(con) {
 		if dir, err := os.Readlink(link); err == nil {

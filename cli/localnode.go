@@ -116,10 +116,6 @@ func recordLocalNode(con *console, s startFlags, node *server.Node, log *slog.Lo
 // record writes the file to the node's data directory, and adds that directory to the index of this machine's nodes. It
 // ignores an index that is read-only, as in a container, where BATON_DATA is set.
 func (n localNode) record(con *console) error {
-	// In the default data directory, the file may be all that leads to a node of release 0.3.
-	if former, err := readLocalNode(n.Data); err == nil && n.Data == defaultDataDir(con) {
-		_ = indexDataDir(con, former.Data)
-	}
 	if err := n.write(n.Data); err != nil {
 		return err
 	}

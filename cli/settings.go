@@ -107,9 +107,6 @@ func changeSettings(ctx context.Context, a *admin.Client, args []string) (cluste
 	if err != nil {
 		return s, err
 	}
-	if change.limits.Tuning != (admin.Tuning{}) && s.OwnTuning == (admin.Tuning{}) {
-		return s, localError{errors.New("a node of release 0.3 lacks this setting: upgrade all nodes, and run `baton upgrade finalize`")}
-	}
 	changesLimits := change.limits != admin.LimitsChange{}
 	if changesLimits {
 		if s.Limits, err = a.SetLimits(ctx, change.limits); err != nil {

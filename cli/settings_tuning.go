@@ -28,9 +28,6 @@ const tuningHelp = `Behaviour of the nodes:
 
 // printTuning prints the cluster's values, and own in place of those that are not set.
 func printTuning(w io.Writer, set, own admin.Tuning) {
-	if own == (admin.Tuning{}) { // a node of release 0.3 has responded
-		return
-	}
 	for _, s := range []struct{ name, set, own string }{
 		{"target-voters", formatVoters(set.TargetVoters), formatVoters(own.TargetVoters)},
 		{"replace-dead-after", formatPeriod(set.ReplaceDeadAfterUS, "never"), formatPeriod(own.ReplaceDeadAfterUS, "never")},

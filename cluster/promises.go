@@ -91,7 +91,7 @@ func (c *Cluster) readLeaseBounds(stable raft.StableStore) (bound time.Duration,
 	switch {
 	case err != nil && err.Error() != "not found":
 		return 0, 0, raftlog.DamagedFileError(c.cfg.Dir, err)
-	case len(data) == 0 && c.hadState: // an earlier version did not write it
+	case len(data) == 0 && c.hadState: // without a record, assume the longest lease
 		return lease.TMax, 0, nil
 	case len(data) == 0: // a server without any state has a new id, and has promised nothing
 		return 0, 0, nil

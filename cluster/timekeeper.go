@@ -86,19 +86,13 @@ func (k *timeKeeper) serveWallClock(context.Context, *wire.WallClockReq) (*wire.
 // election is not delayed. After an error the leader must not accept commands yet.
 func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 	var recorded *wire.WallClock
-	var recordsElection bool
-	k.view(func(s *store.Reader) {
-		recorded, k.sinceUS = s.WallClock(), s.TimeUS()
-		recordsElection = s.FeatureLevel() >= wire.ManifestLevel
-	})
+	k.view(func(s *store.Reader) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
 	own := k.clock.Wall().UnixMicro() - int64(r.LogTimeUS(k.clock))
 	slack := recorded.GetOffsetUs() - own
 	if slack >= 0 && slack < wire.TimeJumpMin.Microseconds() { // a clock that is far behind could hide an outage
 		return nil
 	}
-	if recordsElection {
-		commit = markAtElection(commit)
-	}
+	commit = markAtElection(commit)
 	err := k.check(k.group.Context(), r, wallReadTimeoutElected, commit)
 	if recorded == nil { // without an earlier offset, log time cannot jump
 		return nil

@@ -26,9 +26,7 @@ func everyCommand() []*wire.Command {
 		if l := c.GetRaiseLevel(); l != nil {
 			l.Level = wire.FeatureLevel // an entry behind a higher one is not readable here
 		}
-		if c.GetLevelProbe() == nil {
-			cmds = append(cmds, c)
-		}
+		cmds = append(cmds, c)
 	}
 	return cmds
 }

@@ -21,9 +21,8 @@ type Listing struct {
 // Lists do not ask [SessionType].Authorize, so remove a user's tag when you withdraw the user's access. [Tx.Expel] does that,
 // unless the handler sets the tag again afterwards.
 //
-// SetListing fails with TOO_MANY or VALUE_TOO_LARGE beyond the limits of [Listing], with UPGRADE_NOT_FINAL below
-// feature level 3, and with BAD_REQUEST for any other invalid field, or if the session's id does not begin with a type
-// and a colon. Then it changes nothing.
+// SetListing fails with TOO_MANY or VALUE_TOO_LARGE beyond the limits of [Listing], and with BAD_REQUEST for any other
+// invalid field, or if the session's id does not begin with a type and a colon. Then it changes nothing.
 func (tx *Tx) SetListing(l Listing) (err error) {
 	var summary []byte
 	if l.Summary != nil {

@@ -32,12 +32,9 @@ const (
 	// StateEnvelopeBytesMax is how many bytes the snapshot of a move (wire.ConnectionState) allows for its fields other
 	// than live state.
 	StateEnvelopeBytesMax = 64 << 10
-	// retiredStreamsBytesMax is how many bytes a source of release 0.3 may add to a snapshot for its byte streams. The
-	// target ignores those fields, but must not refuse the session for their size.
-	retiredStreamsBytesMax = 16 * (272 << 10)
 	// StateBytesMax is the maximum size of the snapshot of a move (wire.ConnectionState), encoded but not yet
 	// encrypted.
-	StateBytesMax = wire.LiveBytesMax + retiredStreamsBytesMax + StateEnvelopeBytesMax
+	StateBytesMax = wire.LiveBytesMax + StateEnvelopeBytesMax
 
 	// sealFormat is the version of the layout of a sealed (encrypted) snapshot. The layout is: this version in one
 	// byte, the key's generation in eight bytes, a nonce, and the ciphertext with its tag.

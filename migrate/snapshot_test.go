@@ -7,7 +7,6 @@ import (
 	"slices"
 	"testing"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -303,24 +302,5 @@ func BenchmarkSealUnseal(b *testing.B) {
 				}
 			}
 		})
-	}
-}
-
-// A source of release 0.3 sends the state of its byte streams, beside the largest live state.
-func TestByteStreamsOfTheFormerReleaseAreIgnored(t *testing.T) {
-	b, cs := testState()
-	cs.Live = make([]byte, wire.LiveBytesMax)
-	plain, err := proto.Marshal(cs)
-	if err != nil {
-		t.Fatal(err)
-	}
-	const streamsField, unreadField = 12, 8
-	stream := protowire.AppendBytes(protowire.AppendTag(nil, unreadField, protowire.BytesType), make([]byte, 256<<10))
-	for range 16 {
-		plain = protowire.AppendBytes(protowire.AppendTag(plain, streamsField, protowire.BytesType), stream)
-	}
-	_, digest, err := Unseal(testKey, b, sealBytes(t, b, plain))
-	if err != nil || digest != Digest(cs) {
-		t.Errorf("digest %x, want %x; error %v", digest, Digest(cs), err)
 	}
 }

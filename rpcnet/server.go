@@ -314,8 +314,6 @@ func (s *Server) serveStream(st *Stream) {
 			s.addSession(st, k.Attach.GetSession(), isWarm) {
 			s.cfg.Serve(st, f)
 		}
-	case *wire.ClientFrame_Stream: // from a client of release 0.3, for which this code is final
-		st.Bye(wire.Code_STREAM_LOST, "byte streams were replaced by streams of messages: update the client and its handlers")
 	default:
 		st.Bye(wire.Code_BAD_REQUEST, "a stream begins with hello, open or attach")
 	}

@@ -53,7 +53,7 @@ func decodeClientFrame(b []byte) (*wire.ClientFrame, error) {
 		return nil, badRequest("the frame cannot be decoded; check that the client uses protocol version %d", wire.Version)
 	}
 	switch k := f.Kind.(type) {
-	case *wire.ClientFrame_Hello, *wire.ClientFrame_Open, *wire.ClientFrame_Attach, *wire.ClientFrame_Stream:
+	case *wire.ClientFrame_Hello, *wire.ClientFrame_Open, *wire.ClientFrame_Attach:
 		if len(b) > firstBytesMax {
 			return nil, badRequest("a stream's first frame must have at most %d bytes, got %d", firstBytesMax, len(b))
 		}

@@ -65,7 +65,6 @@ func clientFrames() []*wire.ClientFrame {
 			},
 		},
 		{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: 4}}},
-		{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{}}},
 		{Kind: &wire.ClientFrame_Follow{Follow: &wire.Follow{Id: 1, Method: "look", Hash: make([]byte, wire.ReplyHashBytes)}}},
 		{Kind: &wire.ClientFrame_FollowAck{FollowAck: &wire.FollowAck{Id: 1, Leave: true}}},
 	}

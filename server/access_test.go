@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +11,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
@@ -405,32 +402,6 @@ func (c deafConn) ReadFrom(b []byte) (int, net.Addr, error) {
 		if from := c.network.from.Load(); err != nil || from == nil || *from != addr.String() {
 			return n, addr, err
 		}
-	}
-}
-
-// A client of release 0.3 connects its byte streams only if it has a token. They then end, and its calls go on.
-func TestByteStreamOfTheFormerReleaseIsLost(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize = byName }})
-	ctx := rig.Context(t)
-	room, err := c.clientWith("ada", c.User...).Open(ctx, baton.OpenOptions{Shared: true, Node: "n1"})
-	rig.Must(t, err)
-	open := dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.User[0])
-	old := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-		Version: wire.Version, Session: room.ID(), Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true,
-		Credentials: []byte("eve"),
-	}}})
-	attached, err := proto.Marshal(old.next().GetAttached())
-	rig.Must(t, err)
-	if token := append([]byte{0xa2, 0x01, 16}, make([]byte, 16)...); !bytes.Contains(attached, token) {
-		t.Errorf("Attached has no field 20 of 16 bytes: %x", attached)
-	}
-	stream := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{}}})
-	if f := stream.next(); f.GetBye().GetCode() != wire.Code_STREAM_LOST {
-		t.Errorf("the byte stream gets %v", f)
-	}
-	if !old.request(&wire.Request{Seq: 1, Method: "kv.push"}) {
-		t.Error("the client's call fails")
 	}
 }
 

@@ -29,11 +29,7 @@ func (o policyOffer) try(ctx context.Context) bool {
 		return true
 	}
 	var policy *wire.BackupPolicy
-	var recordsMakers bool
-	o.view(func(st *store.Reader) {
-		policy = st.BackupPolicy()
-		recordsMakers = store.RecordsBackupMakers(st)
-	})
+	o.view(func(st *store.Reader) { policy = st.BackupPolicy() })
 	if store.PolicyWithFlags(policy, o.flags) == policy {
 		if parts := differences(o.flags, policy); len(parts) > 0 {
 			o.log.Warn(
@@ -46,10 +42,7 @@ func (o policyOffer) try(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderTime)
 	defer cancel()
-	cmd := &wire.SetBackupPolicy{Policy: o.flags}
-	if recordsMakers {
-		cmd.Maker = o.maker()
-	}
+	cmd := &wire.SetBackupPolicy{Policy: o.flags, Maker: o.maker()}
 	// The next attempt sees the outcome in this node's own state.
 	_, _ = o.propose(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: cmd}})
 	return false

@@ -22,10 +22,11 @@ import (
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// envWriteData names an archive, such as node-2: then TestOpensFormerData first writes the
+// envWriteData names an archive, such as node-4: then TestOpensFormerData first writes the
 // data directory of today's format under testdata, where there is none of that name.
 // A directory that is there is never written again: it is what a release wrote.
 const envWriteData = "BATON_WRITE_DATA"
@@ -106,55 +107,58 @@ func TestOpensFormerData(t *testing.T) {
 	}
 }
 
-// A directory that is too old for this build is refused, and no file changes.
+// A data directory of release 0.4 is refused, and no file changes.
 func TestRefusesOldData(t *testing.T) {
-	for name, advice := range map[string]string{
-		"unreleased": "use the version that wrote it",
-		"level-1":    "run release 0.3 first",
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			dir := t.TempDir()
-			rig.Must(t, unpack("testdata/"+name+".tar.gz", dir))
-			before := readTree(t, dir)
-			data := filepath.Join(dir, "n1")
-			_, opened := Open(
-				t.Context(),
-				Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1},
-			)
-			_, recovered := recovery.Recover(recovery.NewCluster{Data: data}, true)
-			wantWrongVersion(t, opened, advice)
-			wantWrongVersion(t, recovered, advice)
-			if !maps.Equal(before, readTree(t, dir)) {
-				t.Error("the directory has changed")
-			}
-		})
+	t.Parallel()
+	dir := t.TempDir()
+	rig.Must(t, unpack("testdata/0.4/node.tar.gz", dir))
+	before := readTree(t, dir)
+	data := filepath.Join(dir, "n1")
+	cfg := Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1}
+	_, err := Open(t.Context(), cfg)
+	wantTooOld(t, err)
+	_, err = recovery.Recover(recovery.NewCluster{Data: data}, true)
+	wantTooOld(t, err)
+	if !maps.Equal(before, readTree(t, dir)) {
+		t.Error("the directory has changed")
 	}
 }
 
-// testdata/level-1.snap is a backup of the cluster in testdata/level-1.tar.gz.
+// A continuous backup of release 0.4 is refused, and so is its base, which is an ordinary backup file. No file changes.
 func TestRefusesOldBackup(t *testing.T) {
 	t.Parallel()
-	saved, err := os.ReadFile("testdata/level-1.snap")
-	rig.Must(t, err)
 	dir := t.TempDir()
+	target := filepath.Join(dir, "backup")
+	rig.Must(t, os.CopyFS(target, os.DirFS("testdata/0.4/backup")))
+	bases, err := filepath.Glob(filepath.Join(target, "*.snap"))
+	rig.Must(t, err)
+	saved, err := os.ReadFile(bases[0])
+	rig.Must(t, err)
+	key, err := os.ReadFile(filepath.Join(target, "key"))
+	rig.Must(t, err)
 	cluster := recovery.NewCluster{Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), MgmtAddr: formerAddr}
+	cluster.BackupKeys, err = backup.ParsePrivateKeys(bytes.NewReader(key))
+	rig.Must(t, err)
 	rig.Must(t, pki.Init(cluster.PKI))
 	rig.Must(t, pki.Issue(cluster.PKI, "n1", []string{"127.0.0.1"}))
 	before := readTree(t, dir)
-	_, inspected := recovery.InspectSnapshot(bytes.NewReader(saved))
-	_, restored := recovery.Restore(t.Context(), cluster, bytes.NewReader(saved))
-	wantWrongVersion(t, inspected, "run release 0.3 first")
-	wantWrongVersion(t, restored, "run release 0.3 first")
+
+	_, err = recovery.InspectSnapshot(bytes.NewReader(saved), cluster.BackupKeys...)
+	wantTooOld(t, err)
+	_, err = recovery.Restore(t.Context(), cluster, bytes.NewReader(saved))
+	wantTooOld(t, err)
+	_, err = recovery.RestoreAt(t.Context(), cluster, recovery.Moment{Target: backup.Folder(target)})
+	wantTooOld(t, err)
 	if !maps.Equal(before, readTree(t, dir)) {
-		t.Error("the restore has left files")
+		t.Error("a restore has changed the backup, or has left files")
 	}
 }
 
-func wantWrongVersion(t *testing.T, err error, advice string) {
+func wantTooOld(t *testing.T, err error) {
 	t.Helper()
-	if wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), advice) || strings.Contains(err.Error(), "newer") {
-		t.Errorf("error %v, want wrong_version with %q", err, advice)
+	const want = "has feature level 3, which is too old for this build"
+	if wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "newer") {
+		t.Errorf("error %v, want wrong_version with %q", err, want)
 	}
 }
 

@@ -105,7 +105,7 @@ type Config struct {
 	// NonVoter makes this node own sessions without voting in Raft.
 	NonVoter bool
 	// Tuning gives settings of the cluster their first values: this node sets each field for which the cluster has no
-	// value yet, once the cluster has feature level 3. [admin.Client.SetLimits] changes the values later.
+	// value yet. [admin.Client.SetLimits] changes the values later.
 	//
 	// The fields TargetVoters, ReplaceDeadAfter, NoSpreading, ConfirmedReads, SleepAfter, HandlerTimeout and UserRate of
 	// Config apply to this node alone, and only while neither the cluster nor Tuning has a value.

@@ -8,46 +8,11 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/auth"
 	"github.com/baton-cluster/baton/test/rig"
 )
-
-// The new defaults of feature level 3 take nothing from an existing cluster until its upgrade is final, and it gets no quotas.
-func TestDefaultsOfAnUpgradedCluster(t *testing.T) {
-	t.Parallel()
-	m := newMachinesAtLevel2(t)
-	key, authorize := newIssuer(t)
-	m.configs[0].Authorize = authorize
-	m.run(0)
-	a := &accessCluster{testCluster: m.testCluster, ctx: m.ctx, key: key}
-	op, eve := m.on(0), a.clientWith(a.jwt("eve")("other"), m.User...)
-	existing, err := eve.Open(m.ctx, baton.OpenOptions{})
-	rig.Must(t, err)
-	rig.Must(t, existing.Detach(m.ctx))
-
-	_, err = op.FinalizeUpgrade(m.ctx)
-	rig.Must(t, err)
-	_, err = eve.Open(m.ctx, baton.OpenOptions{})
-	wantCode(t, err, wire.Code_NOT_AUTHORISED)
-	_, err = eve.Resume(m.ctx, existing.ID(), existing.Secret())
-	rig.Must(t, err)
-	_, err = a.clientWith(a.jwt("ada")(auth.GeneratedIDs), m.User...).Open(m.ctx, baton.OpenOptions{})
-	rig.Must(t, err)
-
-	limits, err := op.Limits(m.ctx)
-	if err != nil || limits.Identity != (admin.Quota{}) {
-		t.Errorf("the quota of each user is %+v: %v", limits.Identity, err)
-	}
-	st, err := op.Status(m.ctx)
-	rig.Must(t, err)
-	for _, command := range []string{"baton settings set identity-sessions=10000", "baton settings set identity-bytes=1024MiB"} {
-		if !slices.ContainsFunc(st.Advice(), func(line string) bool { return strings.HasSuffix(line, command) }) {
-			t.Errorf("the advice lacks %q: %q", command, st.Advice())
-		}
-	}
-}
 
 func TestOneUserCannotFillANewCluster(t *testing.T) {
 	t.Parallel()
@@ -76,5 +41,21 @@ func TestOneUserCannotFillANewCluster(t *testing.T) {
 	st, err := a.Admin().Status(a.ctx)
 	if err != nil || st.AdvisedQuota != (admin.Quota{}) {
 		t.Errorf("the status advises %+v: %v", st.AdvisedQuota, err)
+	}
+}
+
+func TestStatusAdvisesMissingQuotas(t *testing.T) {
+	t.Parallel()
+	m := newMachines(t)
+	restored := recovery.NewCluster{Data: m.configs[0].Data, PKI: m.PKI, InitPKI: true, Name: "n1", MgmtAddr: m.Mgmt[0]}
+	_, err := recovery.Restore(m.ctx, restored, emptyBackup(t)) // its cluster has no quotas
+	rig.Must(t, err)
+	m.run(0)
+	st, err := m.on(0).Status(m.ctx)
+	rig.Must(t, err)
+	for _, command := range []string{"baton settings set identity-sessions=10000", "baton settings set identity-bytes=1024MiB"} {
+		if !slices.ContainsFunc(st.Advice(), func(line string) bool { return strings.HasSuffix(line, command) }) {
+			t.Errorf("the advice lacks %q: %q", command, st.Advice())
+		}
 	}
 }

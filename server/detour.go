@@ -11,8 +11,8 @@ import (
 // callSessionByDetour is callSession through a third node. A node that cannot connect to a session's owner sends its
 // calls to the leader, which is linked with each node that has sessions (P11).
 //
-// It is a method of its own because the owner removes duplicates by sender. An owner of release 0.3 would take the
-// leader for the sender of a callSession; it refuses this method instead.
+// It is a method of its own because the owner removes duplicates by sender. The owner would take the leader for the
+// sender of a callSession.
 var callSessionByDetour = peer.Method[*wire.DetourReq, *wire.CallResp]{
 	Name:     "session.detour",
 	ServedBy: peer.NodeOfOwnCell,

@@ -182,10 +182,10 @@ func (h heldTarget) Put(ctx context.Context, name string, data io.Reader) error 
 	return h.Folder.Put(ctx, name, data)
 }
 
-// Below feature level 3 no maker is on record, and the log cannot refuse the thief's policy.
-func TestLockOutPausesBackupsAtLevel2(t *testing.T) {
+func TestThiefCannotSetThePolicyAcrossALockOut(t *testing.T) {
 	t.Parallel()
-	m := newMachinesAtLevel2(t)
+	m := newMachines(t)
+	rig.Must(t, pki.InitShared(m.PKI, "n1", "127.0.0.1"))
 	held := heldTarget{backup.Folder(t.TempDir()), make(chan struct{}), make(chan struct{})}
 	m.configs[0].OpenBucket = func(string, string) (backup.Target, error) { return held, nil }
 	m.run(0)
@@ -204,8 +204,7 @@ func TestLockOutPausesBackupsAtLevel2(t *testing.T) {
 		t.Fatal("the thief has set the policy after the lock-out")
 	}
 
-	m.setPolicy(op, admin.BackupPolicyChange{Target: &ours, EncryptTo: &[]string{key.public}})
-	m.newAdmin("bob")
+	m.setPolicy(m.newAdmin("bob"), admin.BackupPolicyChange{Target: &ours, EncryptTo: &[]string{key.public}})
 	m.lockOut(
 		op,
 		admin.LockOutRequest{Names: []string{"bob"}},
@@ -214,12 +213,8 @@ func TestLockOutPausesBackupsAtLevel2(t *testing.T) {
 	m.wantPause(op, admin.BackupPause{NeedsTarget: true, NeedsKeys: true})
 	_, err := op.SaveSnapshot(m.ctx, io.Discard)
 	wantCode(t, err, wire.Code_BAD_REQUEST)
-	_, err = op.SetBackupPolicy(m.ctx, admin.BackupPolicyChange{Target: &ours})
-	wantCode(t, err, wire.Code_BAD_REQUEST)
 
-	// After the upgrade, the operator who sets the policy again is on record.
-	_, err = op.FinalizeUpgrade(m.ctx)
-	rig.Must(t, err)
+	// A policy that another operator has set survives the next lock-out.
 	m.setPolicy(op, admin.BackupPolicyChange{Target: &ours, EncryptTo: &[]string{key.public}})
 	m.newAdmin("cy")
 	m.lockOut(op, admin.LockOutRequest{Names: []string{"cy"}}, "lock-out operator cy")

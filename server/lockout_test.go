@@ -49,18 +49,6 @@ func newMachines(t *testing.T) *machines {
 	return m
 }
 
-// newMachinesAtLevel2 prepares n1 with the state of a cluster whose upgrade to feature level 3 is not final.
-func newMachinesAtLevel2(t *testing.T) *machines {
-	m := newMachines(t)
-	_, err := recovery.Restore(
-		t.Context(),
-		recovery.NewCluster{Data: m.configs[0].Data, PKI: m.PKI, InitPKI: true, Name: "n1", MgmtAddr: m.Mgmt[0]},
-		emptyBackupAt(t, 2),
-	)
-	rig.Must(t, err)
-	return m
-}
-
 // add prepares a machine with an empty disk, and returns its index.
 func (m *machines) add(name string) int {
 	i := m.Reserve("")

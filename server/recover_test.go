@@ -38,12 +38,9 @@ func TestSurvivorsCanBeCompared(t *testing.T) {
 }
 
 // emptyBackup returns the backup of a cluster without sessions.
-func emptyBackup(t *testing.T) *bytes.Buffer { return emptyBackupAt(t, wire.FeatureLevel) }
-
-// emptyBackupAt is emptyBackup for a cluster of a feature level.
-func emptyBackupAt(t *testing.T, level uint32) *bytes.Buffer {
+func emptyBackup(t *testing.T) *bytes.Buffer {
 	s, file := store.New(), &bytes.Buffer{}
-	init := &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), FeatureLevel: level}
+	init := &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), FeatureLevel: wire.FeatureLevel}
 	s.Apply(1, &wire.Entry{Commands: []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: init}}}})
 	rig.Must(t, fsm.WriteSnapshot(file, s.Snapshot()))
 	return file

@@ -14,7 +14,7 @@ import (
 )
 
 // adoptTuning copies the values of c.Tuning to the node's own fields. The node then follows them before the cluster has
-// them, as during an upgrade that is not final.
+// them.
 func (c *Config) adoptTuning() {
 	row := operator.TuningRow(c.Tuning)
 	first := wire.TuningSource(func() *wire.Tuning { return row })
@@ -49,17 +49,13 @@ func (n *Node) tuning() wire.TuningSource { return n.cluster.FSM().Tuning }
 func (n *Node) offerTuning(ctx context.Context) error {
 	offer := operator.TuningRow(n.cfg.Tuning)
 	var inForce *wire.Tuning
-	var isAllowed bool
-	n.cluster.FSM().View(func(st *store.Reader) {
-		inForce = st.Cluster().GetTuning()
-		isAllowed = store.AllowsTuning(st)
-	})
+	n.cluster.FSM().View(func(st *store.Reader) { inForce = st.Cluster().GetTuning() })
 	next := offer.With(inForce)
 	if !proto.Equal(next, inForce.With(offer)) {
 		n.cfg.Log.Warn("a setting of the cluster differs from this node's first value for it, and stays: " +
 			"correct this node's configuration, or use `baton settings set`")
 	}
-	if !isAllowed || proto.Equal(next, inForce) {
+	if proto.Equal(next, inForce) {
 		return nil
 	}
 	set := &wire.SetLimits{FirstTuning: offer, By: "start of " + n.cfg.Name}

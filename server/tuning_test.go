@@ -71,25 +71,3 @@ func TestTuningChangesTheNumberOfVoters(t *testing.T) {
 		return err == nil && len(members) == 2 && members[0].Voter && members[1].Voter
 	})
 }
-
-// Until an upgrade is final, a node follows its own first values, and the cluster stores none.
-func TestTuningNeedsAFinalUpgrade(t *testing.T) {
-	t.Parallel()
-	m := newMachinesAtLevel2(t)
-	m.configs[0].Tuning.UserRate = -1
-	m.run(0)
-	op := m.on(0)
-	change := admin.LimitsChange{SessionItems: 1 << 20, Tuning: admin.Tuning{UserRate: 1 << 20}}
-	_, err := op.SetLimits(m.ctx, change)
-	wantCode(t, err, wire.Code_UPGRADE_NOT_FINAL)
-	l, err := op.Limits(m.ctx)
-	if err != nil || l.Tuning != (admin.Tuning{}) || l.OwnTuning.UserRate != -1 || l.SessionItems == change.SessionItems {
-		t.Errorf("the limits are %+v: %v", l, err)
-	}
-
-	_, err = op.FinalizeUpgrade(m.ctx)
-	rig.Must(t, err)
-	if l, err = op.SetLimits(m.ctx, change); err != nil || l.Tuning != change.Tuning {
-		t.Errorf("the limits are %+v: %v", l, err)
-	}
-}

@@ -11,12 +11,12 @@ func init() {
 	declare(
 		(*wire.Command).GetCreateApiToken,
 		applyCreateAPIToken,
-		properties{1, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
+		properties{4, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
 	)
 	declare(
 		(*wire.Command).GetRevokeApiToken,
 		applyRevokeAPIToken,
-		properties{1, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
+		properties{4, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
 	)
 }
 

@@ -14,7 +14,7 @@ import (
 // which entries its log must keep, and the next leader knows where to go on. See internal/archive/DESIGN.md.
 
 func init() {
-	declare((*wire.Command).GetNoteArchive, applyNoteArchive, properties{2, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetNoteArchive, applyNoteArchive, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 // IsIdle reports whether c is a command that a cluster commits even while nobody uses it: a Tick, which only advances

@@ -16,7 +16,7 @@ const (
 type archiveHarness struct{ *harness }
 
 func newArchiveHarness(t *testing.T) archiveHarness {
-	h := archiveHarness{newHarnessAt(t, wire.ManifestLevel).synced()}
+	h := archiveHarness{newHarness(t).synced()}
 	h.ok(policyCmd(1, "/a"))
 	h.ok(h.noteCmd(&wire.NoteArchive{Kind: &wire.NoteArchive_Manifest{Manifest: &wire.ArchiveManifest{}}}))
 	return h

@@ -11,7 +11,7 @@ import (
 )
 
 // noteManifest stores the first manifest for a target. The leader has built it from the files that the chain already
-// has there, as after an upgrade or a pause. Nothing says that those files are whole, so a new base is due.
+// has there, as after a pause. Nothing says that those files are whole, so a new base is due.
 func noteManifest(tx *state.Tx, found *wire.ArchiveManifest, res *wire.Result) {
 	old := tx.Archive()
 	switch {
@@ -34,10 +34,6 @@ func noteManifest(tx *state.Tx, found *wire.ArchiveManifest, res *wire.Result) {
 	}
 	if tx.WallClock() == nil {
 		m.Clock.OffsetUs = tx.UnixUS() - int64(tx.EntryTimeUS())
-	}
-	// The progress is the authority for the end of the chain. If the listing lacked those files, an inspection says so.
-	if n := len(m.Runs); old.Index > old.Start && (n == 0 || m.Runs[n-1].Last < old.Index) {
-		m.AddRun(&wire.ArchivedFile{First: old.Start + 1, Last: old.Index, UnixUs: old.UnixUs})
 	}
 	update(tx, state.Archives, old, func(a *wire.ArchiveProgress) {
 		a.Manifest = m

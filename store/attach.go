@@ -9,8 +9,8 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetAttach, applyAttach, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetDetach, applyDetach, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetAttach, applyAttach, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetDetach, applyDetach, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {

@@ -8,7 +8,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetNoteAct, applyNoteAct, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetNoteAct, applyNoteAct, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 // applyNoteAct adds an audit record of an operator's access to a session. A repeat of the same access only increments

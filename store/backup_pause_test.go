@@ -20,21 +20,15 @@ func policyAfter(old *wire.BackupPolicy, maker, target string, keys ...string) *
 
 // lockOutThiefCmd returns the first lock-out of a cluster. It keeps the parts of a policy that ann has made.
 func lockOutThiefCmd(policy *wire.BackupPolicy, generation uint64) *wire.Command {
-	kept := &wire.KeptBackupParts{}
+	var kept []string
 	for _, part := range policy.Parts() {
 		if part.Maker == "ann" {
-			kept.Ids = append(kept.Ids, part.ID())
+			kept = append(kept, part.ID())
 		}
 	}
 	c := lockOutCmd(1, generation, 0)
 	c.GetSetTrust().LockOut.KeptBackupParts = kept
 	return c
-}
-
-func newLevel3Harness(t *testing.T) *harness {
-	h := newHarness(t)
-	h.ok(commandOf(&wire.RaiseLevel{Level: wire.BackupMakersLevel}))
-	return h
 }
 
 func TestLockOutPausesBackups(t *testing.T) {
@@ -57,7 +51,7 @@ func TestLockOutPausesBackups(t *testing.T) {
 		"a key that ann has removed": {[]change{{"thief", "/ann", []string{"t"}}, {"ann", "/ann", nil}}, "/ann [] false false"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := newLevel3Harness(t)
+			h := newHarness(t)
 			h.ok(policyAfter(nil, "ann", "/ann", "a"))
 			for _, next := range c.changes {
 				h.ok(policyAfter(h.s.BackupPolicy(), next.maker, next.target, next.keys...))
@@ -65,10 +59,16 @@ func TestLockOutPausesBackups(t *testing.T) {
 			h.ok(lockOutThiefCmd(h.s.BackupPolicy(), 1))
 			h.duplicate(policyCmd(0, "/flags", "flags"))
 			p := h.s.BackupPolicy()
-			if got := fmt.Sprintf("%s %v %t %t", p.Target, p.Keys, p.Paused().GetNeedsTarget(), p.Paused().GetNeedsKeys()); got != c.want {
+			if got := fmt.Sprintf(
+				"%s %v %t %t",
+				p.Target,
+				p.Keys,
+				p.GetPause().GetNeedsTarget(),
+				p.GetPause().GetNeedsKeys(),
+			); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
-			if (h.s.Archive() == nil) != (p.Paused() != nil) {
+			if (h.s.Archive() == nil) != (p.GetPause() != nil) {
 				t.Errorf("the policy %v has the archive %v", p, h.s.Archive())
 			}
 		})
@@ -76,7 +76,7 @@ func TestLockOutPausesBackups(t *testing.T) {
 }
 
 func TestThiefCannotOutrunALockOut(t *testing.T) {
-	h := newLevel3Harness(t)
+	h := newHarness(t)
 	h.ok(policyAfter(nil, "ann", "/ann", "a"))
 	planned := lockOutThiefCmd(h.s.BackupPolicy(), 1)
 	h.ok(policyAfter(h.s.BackupPolicy(), "thief", "/thief", "a"))
@@ -85,8 +85,8 @@ func TestThiefCannotOutrunALockOut(t *testing.T) {
 	h.wantPolicy("", "a")
 }
 
-func TestMakersOfFlagsAndOfFormerPolicies(t *testing.T) {
-	h := newLevel3Harness(t)
+func TestMakersOfFlags(t *testing.T) {
+	h := newHarness(t)
 	wantMakers := func(want ...string) {
 		t.Helper()
 		var got []string
@@ -117,34 +117,5 @@ func TestPauseReachesOtherCells(t *testing.T) {
 	other.apply(wire.Code_OK, first.record())
 	if other.s.Archive() != nil || !proto.Equal(other.s.BackupPolicy(), first.s.BackupPolicy()) {
 		t.Errorf("the other cell has the policy %v, and the archive %v", other.s.BackupPolicy(), other.s.Archive())
-	}
-}
-
-// A cell of level 2 could not copy a policy with makers.
-func TestMakersWaitForAllCells(t *testing.T) {
-	first, other := newSettingsCells(t)
-	record := other.s.Cells().Record(1)
-	for _, level := range []uint32{2, 3} {
-		record.Version++
-		record.FeatureLevel = level
-		first.apply(wire.Code_OK, commandOf(&wire.CopyRoster{Records: []*wire.CellRecord{proto.CloneOf(record)}}))
-		if got := RecordsBackupMakers(first.s.Reader); got != (level == 3) {
-			t.Errorf("beside a cell of level %d: %t", level, got)
-		}
-	}
-}
-
-// Builds of level 2 must be able to apply the pause, and must then neither upload nor save without a key.
-func TestPauseAtLevel2(t *testing.T) {
-	h := newHarness(t)
-	h.ok(policyCmd(1, "/a", "key"))
-	pause := commandOf(&wire.SetBackupPolicy{Policy: PolicyAfterLockOut(h.s.Reader, nil)})
-	if err := CheckLevel(pause, 2); err != nil {
-		t.Fatal(err)
-	}
-	h.ok(pause)
-	h.wantPolicy("", "key")
-	if h.s.BackupPolicy().Paused() == nil || PolicyAfterLockOut(h.s.Reader, nil) != nil {
-		t.Errorf("the policy is %v", h.s.BackupPolicy())
 	}
 }

@@ -13,19 +13,8 @@ func init() {
 	declare(
 		(*wire.Command).GetSetBackupPolicy,
 		applySetBackupPolicy,
-		properties{2, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
+		properties{4, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
 	)
-}
-
-// RecordsBackupMakers reports whether the feature level of all cells lets a backup policy record who has set each of
-// its parts (its makers), and whether it is paused. A cell below that level could not copy such a policy.
-func RecordsBackupMakers(st *Reader) bool { return haveAllCellsLevel(st, wire.BackupMakersLevel) }
-
-// haveAllCellsLevel reports whether this cell has at least the given feature level, and no other cell is known to have
-// a lower level.
-func haveAllCellsLevel(st *Reader, level uint32) bool {
-	isBelow := func(r *wire.CellRecord) bool { return r.GetFeatureLevel() != 0 && r.GetFeatureLevel() < level }
-	return st.FeatureLevel() >= level && !slices.ContainsFunc(st.Cells().Others(), isBelow)
 }
 
 // applySetBackupPolicy changes the backup policy. An operator's policy replaces the stored policy only if it has the
@@ -117,14 +106,10 @@ func beginNewChain(tx *state.Tx, b Recovery) {
 			if p.Makers != nil {
 				p.Makers.Target = ""
 			}
-			// Keep the mark of a pause, because the policy's keys may still be a thief's.
-			if old.GetBy() == wire.PausedAtLevel2 {
-				p.By = old.By
-			}
 		})
 	}
 	resetArchive(tx, b.WallUS)
-	if tx.Archive() != nil && tx.FeatureLevel() >= wire.ManifestLevel {
+	if tx.Archive() != nil {
 		update(tx, state.Archives, tx.Archive(), func(a *wire.ArchiveProgress) { a.InheritsTarget = true })
 	}
 }

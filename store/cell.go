@@ -9,12 +9,12 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetAddCell, applyAddCell, properties{1, afterInit, firstCellOnly, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetSetCellState, applySetCellState, properties{1, afterInit, firstCellOnly, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetPauseHandoffs, applyPauseHandoffs, properties{1, afterInit, firstCellOnly, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetRetireCell, applyRetireCell, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetRemoveCell, applyRemoveCell, properties{1, afterInit, firstCellOnly, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetCopyRoster, applyCopyRoster, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetAddCell, applyAddCell, properties{4, afterInit, firstCellOnly, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetSetCellState, applySetCellState, properties{4, afterInit, firstCellOnly, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetPauseHandoffs, applyPauseHandoffs, properties{4, afterInit, firstCellOnly, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetRetireCell, applyRetireCell, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetRemoveCell, applyRemoveCell, properties{4, afterInit, firstCellOnly, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetCopyRoster, applyCopyRoster, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 }
 
 // See internal/leader/cells/DESIGN.md for the protocol between cells, and for the invariants C1 to C12.

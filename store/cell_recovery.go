@@ -12,9 +12,9 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetFenceCell, applyFenceCell, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetReconcileCell, applyReconcileCell, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetPurgeSessions, applyPurgeSessions, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetFenceCell, applyFenceCell, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetReconcileCell, applyReconcileCell, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetPurgeSessions, applyPurgeSessions, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 // This file has the commands with which a cell that was restored to an older state rejoins the other cells (C10). See

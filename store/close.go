@@ -8,10 +8,10 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetClose, applyClose, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetCloseUnowned, applyCloseUnowned, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetBindClose, applyBindClose, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetExpire, applyExpire, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetClose, applyClose, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetCloseUnowned, applyCloseUnowned, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetBindClose, applyBindClose, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetExpire, applyExpire, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 func applyClose(tx *state.Tx, c *wire.CloseSession, res *wire.Result) {

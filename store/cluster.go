@@ -10,11 +10,11 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetInitCluster, applyInitCluster, properties{1, beforeInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetTick, applyTick, properties{1, beforeInit, anyCell, runsInRecovery, isFollowersBarrier})
-	declare((*wire.Command).GetSetLease, applySetLease, properties{1, afterInit, firstCellOnly, runsInRecovery, followersLag})
-	declare((*wire.Command).GetSetLimits, applySetLimits, properties{1, afterInit, firstCellOnly, runsInRecovery, followersLag})
-	declare((*wire.Command).GetRaiseLevel, applyRaiseLevel, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetInitCluster, applyInitCluster, properties{4, beforeInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetTick, applyTick, properties{4, beforeInit, anyCell, runsInRecovery, isFollowersBarrier})
+	declare((*wire.Command).GetSetLease, applySetLease, properties{4, afterInit, firstCellOnly, runsInRecovery, followersLag})
+	declare((*wire.Command).GetSetLimits, applySetLimits, properties{4, afterInit, firstCellOnly, runsInRecovery, followersLag})
+	declare((*wire.Command).GetRaiseLevel, applyRaiseLevel, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 func applyInitCluster(tx *state.Tx, c *wire.InitCluster, res *wire.Result) {
@@ -86,10 +86,6 @@ func namesLimit(c *wire.SetLimits) bool {
 		c.GetIdentityQuota() != nil || c.GetAddressQuota() != nil || c.GetKeyQuota() != nil ||
 		c.GetTuning() != nil || c.GetFirstTuning() != nil
 }
-
-// AllowsTuning reports whether the feature level of all cells allows a wire.Tuning. A cell below that level could not
-// copy the settings.
-func AllowsTuning(st *Reader) bool { return haveAllCellsLevel(st, wire.TuningLevel) }
 
 func isValidEraseWithin(us uint64) bool {
 	return us == 0 || uint64(wire.EraseWithinMin.Microseconds()) <= us && us <= uint64(wire.EraseWithinMax.Microseconds())

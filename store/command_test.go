@@ -27,7 +27,6 @@ func TestEveryCommandIsDeclared(t *testing.T) {
 		m := c.ProtoReflect()
 		m.Set(kind, protoreflect.ValueOfMessage(m.NewField(kind).Message()))
 		switch d := declarationOf(c); {
-		case d == nil && c.GetLevelProbe() != nil: // it is unused
 		case d == nil:
 			t.Errorf("%s has no declaration", kind.Name())
 		case len(missingProperties(d.properties)) > 0:

@@ -10,8 +10,8 @@ import (
 // from its own files what was deleted up to the sweep's last entry.
 
 func init() {
-	declare((*wire.Command).GetBeginErasure, applyBeginErasure, properties{2, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetSweepErasure, applySweepErasure, properties{2, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetBeginErasure, applyBeginErasure, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetSweepErasure, applySweepErasure, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 // The stages in which an erasure removes copies of deleted data from the replicated state, in their order: the replies

@@ -95,27 +95,26 @@ func TestSweepErasesOldRepliesToNodes(t *testing.T) {
 		})
 	}
 	h.ok(with(h.writeCmd("s", "c", 1, 0), func(c *wire.Command) { c.GetWrite().Reply.Payload = []byte("for the client") }))
-	h.ok(call("w2", "of unknown age")) // at time 0, so the row has no time, like one from before feature level 2
 	h.tick(second)
-	late := call("w3", "of known age")
+	late := call("w3", "for the node")
 	h.ok(late)
 	h.tick(uint64(life.Microseconds()) - 1)
 	h.erase(0)
-	if !h.holds("of unknown age") || !h.holds("of known age") {
+	if !h.holds("for the node") {
 		t.Fatal("a reply is gone before its time")
 	}
 	h.tick(1)
 	h.erase(0)
-	if !h.holds("of unknown age") || h.holds("of known age") {
-		t.Error("the reply of known age is left, or the other one is gone")
+	if h.holds("for the node") {
+		t.Error("the node's reply is left")
 	}
 	if got := h.duplicate(late).Reply; got.Code != wire.Code_REPLY_GONE {
 		t.Errorf("a late copy got %v", got)
 	}
 	h.tick(uint64(life.Microseconds()))
 	h.erase(0)
-	if h.holds("of unknown age") || !h.holds("for the client") {
-		t.Error("the node's reply is left, or the client's is gone")
+	if !h.holds("for the client") {
+		t.Error("the client's reply is gone")
 	}
 }
 

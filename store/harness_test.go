@@ -28,13 +28,10 @@ type harness struct {
 }
 
 // newHarness has a cluster and three workers, w1 to w3.
-func newHarness(t *testing.T) *harness { return newHarnessAt(t, wire.OldestLevel) }
-
-// newHarnessAt is newHarness for a cluster of a feature level.
-func newHarnessAt(t *testing.T, level uint32) *harness {
+func newHarness(t *testing.T) *harness {
 	h := &harness{t: t, s: newTestStore()}
 	h.ok(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("cluster"), ByteBudget: 1 << 30, FeatureLevel: level,
+		ClusterId: []byte("cluster"), ByteBudget: 1 << 30, FeatureLevel: wire.FeatureLevel,
 	}}})
 	h.voters("w1", "w2", "w3")
 	for _, id := range []string{"w1", "w2", "w3"} {

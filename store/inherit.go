@@ -8,7 +8,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetInherit, applyInherit, properties{2, afterInit, anyCell, waitsForRecovery, followersAwait})
+	declare((*wire.Command).GetInherit, applyInherit, properties{4, afterInit, anyCell, waitsForRecovery, followersAwait})
 }
 
 // applyInherit gives new owners, the heirs, to a batch of sessions whose owner's incarnation has ended. Unlike Assign,

@@ -6,7 +6,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetCopyItems, applyCopyItems, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetCopyItems, applyCopyItems, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 // applyCopyItems begins to copy the items of a large session's lists and maps to another cell, ahead of the session's

@@ -11,9 +11,9 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetStartJob, applyStartJob, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetUpdateJob, applyUpdateJob, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetEndJob, applyEndJob, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetStartJob, applyStartJob, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetUpdateJob, applyUpdateJob, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetEndJob, applyEndJob, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 // updateJob passes a copy of the job (a drain or a rebalance) with the given id to the callback change, stores the copy

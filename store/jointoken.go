@@ -12,9 +12,9 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetMakeJoinToken, applyMakeJoinToken, properties{1, afterInit, firstCellOnly, runsInRecovery, followersLag})
-	declare((*wire.Command).GetUseJoinToken, applyUseJoinToken, properties{1, afterInit, firstCellOnly, runsInRecovery, followersLag})
-	declare((*wire.Command).GetRevokeJoinToken, applyRevokeJoinToken, properties{1, afterInit, firstCellOnly, runsInRecovery, followersLag})
+	declare((*wire.Command).GetMakeJoinToken, applyMakeJoinToken, properties{4, afterInit, firstCellOnly, runsInRecovery, followersLag})
+	declare((*wire.Command).GetUseJoinToken, applyUseJoinToken, properties{4, afterInit, firstCellOnly, runsInRecovery, followersLag})
+	declare((*wire.Command).GetRevokeJoinToken, applyRevokeJoinToken, properties{4, afterInit, firstCellOnly, runsInRecovery, followersLag})
 }
 
 func applyMakeJoinToken(tx *state.Tx, c *wire.MakeJoinToken, res *wire.Result) {

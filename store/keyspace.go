@@ -8,7 +8,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetKeyWrite, applyKeyWrite, properties{1, afterInit, firstCellOnly, waitsForRecovery, publishes})
+	declare((*wire.Command).GetKeyWrite, applyKeyWrite, properties{4, afterInit, firstCellOnly, waitsForRecovery, publishes})
 }
 
 // applyKeyWrite applies the operations that a node's Redis gateway has proposed to the Redis keys, which belong to no

@@ -9,10 +9,10 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetBegin, applyBeginMigration, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
-	declare((*wire.Command).GetPivot, applyPivot, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetAbort, applyAbortMigration, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
-	declare((*wire.Command).GetEnd, applyEndMigration, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetBegin, applyBeginMigration, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetPivot, applyPivot, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetAbort, applyAbortMigration, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetEnd, applyEndMigration, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 // abortMigrationOf aborts the migration that is moving the session s, if there is one, and records the given reason.

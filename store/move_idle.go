@@ -6,7 +6,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetMoveIdle, applyMoveIdle, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetMoveIdle, applyMoveIdle, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 }
 
 // applyMoveIdle gives many idle sessions to other workers in one command, without a migration. Their owner proposes the

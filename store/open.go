@@ -12,7 +12,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetOpen, applyOpen, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetOpen, applyOpen, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 func applyOpen(tx *state.Tx, c *wire.OpenSession, res *wire.Result) {

@@ -11,9 +11,9 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetDispatchMessages, applyDispatchMessages, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetDeliverMessages, applyDeliverMessages, properties{1, afterInit, anyCell, waitsForSender, followersAwait})
-	declare((*wire.Command).GetSettleMessages, applySettleMessages, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetDispatchMessages, applyDispatchMessages, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetDeliverMessages, applyDeliverMessages, properties{4, afterInit, anyCell, waitsForSender, followersAwait})
+	declare((*wire.Command).GetSettleMessages, applySettleMessages, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 // waitsForSender reports whether a DeliverMessages must be refused for now, because this cell or the sending cell is

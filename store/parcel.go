@@ -11,7 +11,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetImportSessions, applyImportSessions, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetImportSessions, applyImportSessions, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 }
 
 // isForeignTarget reports whether the cluster has several cells and the given target of a move is not a worker of this

@@ -49,7 +49,7 @@ type Recovery struct {
 	// of the cluster. Backups are then paused, because the thief may have set the state's backup policy.
 	PredatesLockOut bool
 	// PausesTTLs is set if the time between the state and the start of the new cluster must not count for the TTLs of
-	// sessions, nor for the waits of tasks. Below wire.PausedTTLLevel, which has no record for that, each running TTL
+	// sessions, nor for the waits of tasks. In a state that has no record of the wall clock, each running TTL
 	// begins again instead.
 	PausesTTLs bool
 }
@@ -139,7 +139,7 @@ func endMigrationsAndJobs(tx *state.Tx, why string) {
 // recoverSessions calls markRecovered for every session, and stores the changes in batches. pausesTTLs is the field of
 // Recovery.
 func (s *Store) recoverSessions(tx *state.Tx, pausesTTLs bool) {
-	recordsPause := pausesTTLs && tx.FeatureLevel() >= wire.PausedTTLLevel && tx.WallClock() != nil
+	recordsPause := pausesTTLs && tx.WallClock() != nil
 	for batch := nextSessions(tx, "", purgeMax); len(batch) > 0; batch = nextSessions(tx, batch[len(batch)-1].ID, purgeMax) {
 		waitBytes := 0
 		for i, header := range batch {

@@ -11,9 +11,9 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetBeginRestore, applyBeginRestore, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetStageRestore, applyStageRestore, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
-	declare((*wire.Command).GetEndRestore, applyEndRestore, properties{1, afterInit, anyCell, waitsForRecovery, followersAwait})
+	declare((*wire.Command).GetBeginRestore, applyBeginRestore, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetStageRestore, applyStageRestore, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetEndRestore, applyEndRestore, properties{4, afterInit, anyCell, waitsForRecovery, followersAwait})
 }
 
 // One session is restored from a backup into a running cluster in three steps. BeginRestore creates an invisible draft,

@@ -10,13 +10,13 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetRevoke, applyRevoke, properties{1, afterInit, namesNoSession, waitsIfOfSession, followersLag})
+	declare((*wire.Command).GetRevoke, applyRevoke, properties{4, afterInit, namesNoSession, waitsIfOfSession, followersLag})
 	declare(
 		(*wire.Command).GetLiftRevocation,
 		applyLiftRevocation,
-		properties{1, afterInit, namesNoSession, waitsForRecovery, followersLag},
+		properties{4, afterInit, namesNoSession, waitsForRecovery, followersLag},
 	)
-	declare((*wire.Command).GetReplaceSecret, applyReplaceSecret, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetReplaceSecret, applyReplaceSecret, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 // namesNoSession reports whether a Revoke or a LiftRevocation has no session id, and so applies to an identity in all

@@ -6,10 +6,10 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetClaim, applyClaim, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetLocate, applyLocate, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetAssign, applyAssign, properties{1, afterInit, anyCell, waitsForRecovery, followersAwait})
-	declare((*wire.Command).GetNoteRun, applyNoteRun, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetClaim, applyClaim, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetLocate, applyLocate, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetAssign, applyAssign, properties{4, afterInit, anyCell, waitsForRecovery, followersAwait})
+	declare((*wire.Command).GetNoteRun, applyNoteRun, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 // findSession returns the session with the given id for editing. It sets res.Before and res.After to the session's

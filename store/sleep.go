@@ -6,8 +6,8 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetSleep, applySleep, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetExportUnowned, applyExportUnowned, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
+	declare((*wire.Command).GetSleep, applySleep, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetExportUnowned, applyExportUnowned, properties{4, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
 // applySleep puts a batch of idle sessions to sleep: they lose their owner until an Assign wakes them. The owner itself

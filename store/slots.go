@@ -11,11 +11,11 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetExpectSlots, applyExpectSlots, properties{1, afterInit, anyCell, waitsForSource, followersLag})
-	declare((*wire.Command).GetOfferSlots, applyOfferSlots, properties{1, afterInit, anyCell, waitsForTarget, followersLag})
-	declare((*wire.Command).GetCedeSlots, applyCedeSlots, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetOwnSlots, applyOwnSlots, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
-	declare((*wire.Command).GetForgetSlots, applyForgetSlots, properties{1, afterInit, anyCell, targetMayLackSessions, followersLag})
+	declare((*wire.Command).GetExpectSlots, applyExpectSlots, properties{4, afterInit, anyCell, waitsForSource, followersLag})
+	declare((*wire.Command).GetOfferSlots, applyOfferSlots, properties{4, afterInit, anyCell, waitsForTarget, followersLag})
+	declare((*wire.Command).GetCedeSlots, applyCedeSlots, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetOwnSlots, applyOwnSlots, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetForgetSlots, applyForgetSlots, properties{4, afterInit, anyCell, targetMayLackSessions, followersLag})
 }
 
 // waitsForSource reports whether an ExpectSlots must be refused for now, because this cell or the handoff's source cell

@@ -8,7 +8,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetSyncTime, applySyncTime, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetSyncTime, applySyncTime, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 }
 
 // Entries carry elapsed time, which stands still while the cluster is down. Log time is the time of entries plus all

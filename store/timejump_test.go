@@ -83,26 +83,24 @@ func TestDoubtfulJumpIsPending(t *testing.T) {
 // TestRestorePausesTTLs: a session has a quarter of its TTL left at the restored moment. The jump may be shorter or longer than
 // the TTL.
 func TestRestorePausesTTLs(t *testing.T) {
-	for level, left := range map[uint32]uint64{wire.PausedTTLLevel: ttl / 4, wire.OldestLevel: ttl + leaseWaitUS} {
-		for _, jump := range []uint64{ttl / 2, 10 * ttl} {
-			h := newHarnessAt(t, level).synced()
-			h.open("s", "w1")
-			h.tick(ttl * 3 / 4)
-			restore := recovery(h.s, 0)
-			restore.PausesTTLs = true
-			if err := h.s.RecoverAsNewCluster(restore); err != nil {
-				t.Fatal(err)
+	for _, jump := range []uint64{ttl / 2, 10 * ttl} {
+		h := newHarness(t).synced()
+		h.open("s", "w1")
+		h.tick(ttl * 3 / 4)
+		restore := recovery(h.s, 0)
+		restore.PausesTTLs = true
+		if err := h.s.RecoverAsNewCluster(restore); err != nil {
+			t.Fatal(err)
+		}
+		h.index = h.s.Index()
+		end := h.ok(h.syncCmd(jump)).TimeUs + ttl/4
+		for h.s.TimeUS() < end-ttl/8 {
+			h.entry(h.expireCmd("s"))
+			s, _ := h.s.Session("s")
+			if got := s.ExpiresUS; got != end {
+				t.Fatalf("after a jump of %d, the session expires at %d, want %d", jump, got, end)
 			}
-			h.index = h.s.Index()
-			end := h.ok(h.syncCmd(jump)).TimeUs + left
-			for h.s.TimeUS() < end-ttl/8 {
-				h.entry(h.expireCmd("s"))
-				s, _ := h.s.Session("s")
-				if got := s.ExpiresUS; got < end || got > end && level >= wire.PausedTTLLevel {
-					t.Fatalf("at level %d, after a jump of %d, the session expires at %d, want %d", level, jump, got, end)
-				}
-				h.tick(ttl / 8)
-			}
+			h.tick(ttl / 8)
 		}
 	}
 }
@@ -111,7 +109,7 @@ func TestRestorePausesTTLs(t *testing.T) {
 // lost in a second restore.
 func TestRestorePausesWaits(t *testing.T) {
 	const jump = 10 * ttl
-	h := newHarnessAt(t, wire.StepsLevel).attached().synced()
+	h := newHarness(t).attached().synced()
 	due := h.s.TimeUS() + ttl
 	h.ok(with(h.writeCmd("s", "c", 1, 0), func(c *wire.Command) {
 		c.GetWrite().Timers = []*wire.TimerChange{

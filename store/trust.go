@@ -9,7 +9,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetSetTrust, applySetTrust, properties{1, afterInit, firstCellOnly, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetSetTrust, applySetTrust, properties{4, afterInit, firstCellOnly, runsInRecovery, followersAwait})
 }
 
 // applySetTrust replaces the list of the credentials of operators and machines, whose content package trust decides.
@@ -51,9 +51,7 @@ func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 	})
 	tx.ChangeAPITokens(revoked, nil)
 	tx.Emit(Event{Kind: EventAPITokens})
-	if kept := c.GetKeptBackupParts(); kept != nil {
-		revokeBackupParts(tx, kept.GetIds())
-	}
+	revokeBackupParts(tx, c.GetKeptBackupParts())
 }
 
 // isMakerOutdated reports whether m, the operator or node that creates a token or a backup policy, was authenticated

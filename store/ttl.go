@@ -9,7 +9,7 @@ func init() {
 	declare(
 		(*wire.Command).GetRenewSession,
 		applyRenewSession,
-		properties{wire.LifecycleLevel, afterInit, anyCell, runsInRecovery, followersLag},
+		properties{4, afterInit, anyCell, runsInRecovery, followersLag},
 	)
 }
 
@@ -46,7 +46,7 @@ func isUse(tx *state.Tx, c *wire.Write) bool {
 	if from := c.GetNode(); from != nil {
 		return from.GetRenew()
 	}
-	return tx.FeatureLevel() >= wire.LifecycleLevel && !c.GetHook().GetUpgrade()
+	return !c.GetHook().GetUpgrade()
 }
 
 // applyRenewSession restarts the TTL of a session that has queries or listeners, of which the log has no other record.

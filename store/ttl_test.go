@@ -23,7 +23,7 @@ func (h *harness) wantTTL(ttlUS, leftUS uint64) {
 
 // openNew returns a harness with the new session "s", whose opener has asked for a TTL of 80 seconds.
 func openNew(t *testing.T) *harness {
-	h := newHarnessAt(t, wire.LifecycleLevel)
+	h := newHarness(t)
 	open := h.openCmd("s", "w1")
 	open.GetOpen().TtlUs, open.GetOpen().IsNew, open.GetOpen().Disposable = 80*second, true, true
 	h.ok(open)

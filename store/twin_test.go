@@ -942,7 +942,7 @@ func (w *twin) changeMembers(r *wire.SessionRow, c *wire.Write) {
 	r.Closing = r.Closing || c.Close
 	if twinInUse(r) || r.ExpiresUs == 0 {
 		w.idle(r, 0)
-	} else if w.cluster.FeatureLevel >= wire.LifecycleLevel && c.GetNode() == nil && !c.GetHook().GetUpgrade() && !w.isExpiring(r) {
+	} else if c.GetNode() == nil && !c.GetHook().GetUpgrade() && !w.isExpiring(r) {
 		r.ExpiresUs = max(r.ExpiresUs, w.cluster.TimeUs+r.TtlUs)
 	}
 }

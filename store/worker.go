@@ -12,13 +12,13 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetReportDisk, applyReportDisk, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetReportApps, applyReportApps, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
-	declare((*wire.Command).GetRegisterWorker, applyRegisterWorker, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
-	declare((*wire.Command).GetFenceWorker, applyFenceWorker, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
-	declare((*wire.Command).GetSetWorkerState, applySetWorkerState, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
-	declare((*wire.Command).GetRemoveWorker, applyRemoveWorker, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
-	declare((*wire.Command).GetReadMarker, applyReadMarker, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetReportDisk, applyReportDisk, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetReportApps, applyReportApps, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetRegisterWorker, applyRegisterWorker, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetFenceWorker, applyFenceWorker, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetSetWorkerState, applySetWorkerState, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
+	declare((*wire.Command).GetRemoveWorker, applyRemoveWorker, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetReadMarker, applyReadMarker, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
 // A worker's UntilRegister means that its next registration makes it active. Fencing an active worker sets it. A fenced

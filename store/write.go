@@ -10,7 +10,7 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetWrite, applyWrite, properties{1, afterInit, anyCell, runsInRecovery, concernsOtherNodes})
+	declare((*wire.Command).GetWrite, applyWrite, properties{4, afterInit, anyCell, runsInRecovery, concernsOtherNodes})
 }
 
 // changesMax is the most changes of keys that one Write may carry. It equals the largest number of keys that fit into a

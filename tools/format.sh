@@ -10,7 +10,7 @@ golines=v0.16.1
 prettier=3.10.3
 ruff=0.16.9
 
-# Files in testdata are left alone, because some of them are programs of a former release.
+# Files in testdata are left alone.
 list_files() {
 	git ls-files --cached --others --exclude-standard -- "$@" ':!*/testdata/*' | while read -r file; do
 		[ ! -f "$file" ] || echo "$file"

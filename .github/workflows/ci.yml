@@ -63,7 +63,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # test-upgrade builds the former release
+          fetch-depth: 0 # test-upgrade builds an old release
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod

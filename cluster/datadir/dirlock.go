@@ -98,13 +98,10 @@ func (l *DirLock) RemoveIfUnused() {
 }
 
 // checkFormat fails with WRONG_VERSION if this build cannot read the data directory, because the directory has another
-// format or a newer feature level. It changes nothing. It returns nil for missing or damaged files, which later steps
-// of the start report.
+// format or an unsupported feature level. It changes nothing. It returns nil for missing or damaged files, which later
+// steps of the start report.
 func checkFormat(dir string) error {
 	id, found, err := ReadIdentity(dir)
-	if errors.Is(err, errNoChecksum) { // another format may have none, and must not count as damage
-		found, err = readJSON(dir, NodeFile, &id)
-	}
 	switch {
 	case err != nil || !found || !idPattern.MatchString(id.ID): // LoadOrCreateIdentity reports damage
 		return nil

@@ -84,8 +84,6 @@ func readStateFile(dir, name string) (data []byte, found bool, err error) {
 // not know.
 const checksumMember = ",\n  \"checksum\": \""
 
-var errNoChecksum = errors.New("it has no checksum")
-
 func appendChecksum(body []byte) []byte {
 	return fmt.Appendf(slices.Clip(body), "%s%016x\"\n}\n", checksumMember, xxhash.Sum64(body))
 }
@@ -108,7 +106,7 @@ func readCheckedJSON(dir, name string, v any) (bool, error) {
 	switch body, _, hasChecksum := bytes.Cut(data, []byte(checksumMember)); {
 	case !found || err != nil:
 	case !hasChecksum:
-		err = errNoChecksum
+		err = errors.New("it has no checksum")
 	case !bytes.Equal(data, appendChecksum(body)):
 		err = errors.New("its checksum is wrong")
 	default:

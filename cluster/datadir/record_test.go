@@ -105,3 +105,13 @@ func write(t *testing.T, path string, data []byte) {
 		t.Fatal(err)
 	}
 }
+
+func TestRefusesAnotherFormat(t *testing.T) {
+	dir := t.TempDir()
+	if err := writeCheckedJSON(dir, NodeFile, &Identity{ID: NewNodeID(), Name: "n1", Format: dirFormat + 1}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := LockDir(dir); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
+		t.Errorf("got %v, want wrong_version", err)
+	}
+}

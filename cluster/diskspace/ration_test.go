@@ -14,7 +14,7 @@ func TestRationBoundsSmallWrites(t *testing.T) {
 	s := store.New()
 	s.SetVoters(1, []string{"w"})
 	res, _ := s.Apply(2, &wire.Entry{Commands: []*wire.Command{
-		{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: 2}}},
+		{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}}},
 		{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "w", Nonce: []byte("n")}}},
 	}})
 	low := &wire.ReportDisk{Owner: &wire.Owner{Worker: "w", Incarnation: res[1].GetEpoch()}, Low: true}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/contact"
-	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // methodPing carries the pings with which servers check that they can reach each other in both directions (package
@@ -34,16 +33,11 @@ func (g *Group) contactFacts() contact.Facts {
 	}
 }
 
-func (g *Group) sendPing(ctx context.Context, to string, ping contact.Ping) (pong contact.Pong, err error) {
+func (g *Group) sendPing(ctx context.Context, to string, ping contact.Ping) (contact.Pong, error) {
 	if leader, addr := g.Leader(); to == leader { // the address of proposals, which may be newer than the configuration
-		pong, err = methodPing.Call(ctx, g.cfg.Peers, addr, ping)
-	} else {
-		pong, err = CallServer(ctx, g, to, methodPing, ping)
+		return methodPing.Call(ctx, g.cfg.Peers, addr, ping)
 	}
-	if wire.CodeOf(err) == wire.Code_UNKNOWN_METHOD { // release 0.3
-		return contact.Pong{}, nil
-	}
-	return pong, err
+	return CallServer(ctx, g, to, methodPing, ping)
 }
 
 // handOver transfers the leadership to one of the voters with the given ids. It is called when too few voters can

@@ -19,7 +19,7 @@ type Chain struct {
 	Bases, Segments, Cut []File
 	// Copies has the copies of the manifest that seem whole.
 	Copies []ManifestCopy
-	// Manifest says what the cell has uploaded. It is nil if that is not known, as below wire.ManifestLevel.
+	// Manifest says what the cell has uploaded. It is nil if that is not known.
 	Manifest *wire.ArchiveManifest
 }
 
@@ -146,27 +146,8 @@ func (c *Chain) Intervals() (list []Interval) {
 	return list
 }
 
-// Reaches reports whether the chain has the base at one index, and each entry from there to another.
-func (c *Chain) Reaches(base, index uint64) bool {
-	return slices.ContainsFunc(c.Intervals(), func(v Interval) bool {
-		return v.End().Last >= index && slices.ContainsFunc(v.Bases, func(f File) bool { return f.Last == base })
-	})
-}
-
 // Before returns the files that no restore from the base at an index on needs. Deleted in this order, they leave a valid
 // chain after each step: the bases go first, and then the segments.
 func (c *Chain) Before(base uint64) []File {
 	return slices.DeleteFunc(c.Files(), func(f File) bool { return f.Last > base || f.IsBase() && f.Last == base })
-}
-
-// BaseAt returns the log index of the newest base that is not later than the given time. If all bases are later, it
-// returns the index of the oldest base. It returns 0 if the chain has no base.
-func (c *Chain) BaseAt(at time.Time) (index uint64) {
-	for i, base := range c.Bases {
-		if i > 0 && base.Time.After(at) {
-			break
-		}
-		index = base.Last
-	}
-	return index
 }

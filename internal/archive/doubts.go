@@ -42,8 +42,8 @@ func allDoubts(m *wire.ArchiveManifest) []Doubt {
 	return doubts
 }
 
-// Doubts returns the doubts of the chain's manifest, and those that the times of its segments show. Only segments that
-// were written without a manifest can go back in time.
+// Doubts returns the doubts of the chain's manifest, and those that the times of its segments show. Those times can go
+// back only where a new manifest begins, as after a pause.
 func (c *Chain) Doubts() []Doubt {
 	doubts := allDoubts(c.Manifest)
 	for i := 1; i < len(c.Segments); i++ {

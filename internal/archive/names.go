@@ -41,9 +41,6 @@ const NamePrefix = backup.NamePrefix + "chain."
 // Prefix begins the name of each file of this chain.
 func (c ChainID) Prefix() string { return NamePrefix + c.String() + "." }
 
-// BasePrefix begins the name of each base of this chain.
-func (c ChainID) BasePrefix() string { return c.Prefix() + "base." }
-
 // File describes a base or a segment by the parts of its name.
 type File struct {
 	Chain ChainID
@@ -56,8 +53,8 @@ type File struct {
 	HasSum bool
 	// Bytes is the size of the file, if it was listed.
 	Bytes int64
-	// WrittenBytes is the size with which the file was written, or 0 if that is not known. A segment has it in its name
-	// from wire.ManifestLevel on. A base is named before its size is known, so only the manifest has that.
+	// WrittenBytes is the size with which the file was written, or 0 if that is not known. A segment has it in its name.
+	// A base is named before its size is known, so only the manifest has that.
 	WrittenBytes int64
 }
 
@@ -83,7 +80,7 @@ func (f File) Name() string {
 	}
 	end := fmt.Sprintf("%012d.%s.%s", f.Last, f.Time.UTC().Format(nameTimeLayout), sum)
 	if f.IsBase() {
-		return f.Chain.BasePrefix() + end + backup.NameSuffix
+		return f.Chain.Prefix() + "base." + end + backup.NameSuffix
 	}
 	if f.WrittenBytes != 0 {
 		end += fmt.Sprint(".", f.WrittenBytes)

@@ -194,24 +194,24 @@ func TestChooseAmongChains(t *testing.T) {
 // TestRetentionKeepsTheWindow: whenever the deletions stop, each base that is left leads to the end.
 func TestRetentionKeepsTheWindow(t *testing.T) {
 	all := filesOf(original, "first", "10 25 45 1-10 11-20 21-30 31-40 41-50")
-	for cutoff, want := range map[int]string{5: "1-10", 24: "1-10", 30: "10 1-10 11-20", 99: "10 25 1-10 11-20 21-30 31-40"} {
+	for kept, want := range map[uint64]string{10: "1-10", 25: "10 1-10 11-20", 45: "10 25 1-10 11-20 21-30 31-40"} {
 		files := slices.Clone(all)
 		chain := groupFiles(files)[0]
-		expired := chain.Before(chain.BaseAt(second(cutoff)))
+		expired := chain.Before(kept)
 		if got := wordsOf(expired...); got != want {
-			t.Errorf("up to second %d, the expired files are %s, want %s", cutoff, got, want)
+			t.Errorf("before the base %d, the expired files are %s, want %s", kept, got, want)
 		}
 		for _, gone := range expired {
 			files = slices.DeleteFunc(files, func(f File) bool { return f == gone })
 			if list := groupFiles(files)[0].Intervals(); len(list) != 1 || list[0].End().Last != 50 ||
-				list[0].Start().Last > uint64(max(cutoff, 10)) {
-				t.Errorf("up to second %d, the files %s are left", cutoff, wordsOf(files...))
+				list[0].Start().Last > kept {
+				t.Errorf("before the base %d, the files %s are left", kept, wordsOf(files...))
 			}
 		}
 	}
 }
 
-// TestTimesThatGoBack: release 0.3 has followed clocks that were ahead for a while.
+// TestTimesThatGoBack: the clocks were ahead for a while, and the next manifest has begun at the correct time.
 func TestTimesThatGoBack(t *testing.T) {
 	files := filesOf(original, "first", "10 11-20 21-30 31-40 41-50 51-60")
 	files[2].Time = second(3630)

@@ -33,7 +33,7 @@ func newRecorder(t *testing.T, cluster byte) *recorder {
 	r.apply(
 		&wire.Command{
 			Kind: &wire.Command_InitCluster{
-				InitCluster: &wire.InitCluster{ClusterId: bytes.Repeat([]byte{cluster}, wire.IDBytes), FeatureLevel: 2},
+				InitCluster: &wire.InitCluster{ClusterId: bytes.Repeat([]byte{cluster}, wire.IDBytes), FeatureLevel: wire.FeatureLevel},
 			},
 		},
 	)
@@ -66,7 +66,9 @@ func (r *recorder) writeBase() { r.write(0, r.state.OpenBackup().Write) }
 
 func (r *recorder) beginSegment() {
 	st := r.state.Store()
-	r.segment = fsm.NewSegment(&wire.SegmentBegin{Chain: ChainOf(st.Reader).String(), First: st.Index() + 1, FeatureLevel: 2})
+	r.segment = fsm.NewSegment(
+		&wire.SegmentBegin{Chain: ChainOf(st.Reader).String(), First: st.Index() + 1, FeatureLevel: wire.FeatureLevel},
+	)
 }
 
 // revoke writes a segment with an entry for each user.
@@ -129,7 +131,6 @@ func TestVerifyFindsDamage(t *testing.T) {
 		want   string
 	}{
 		"intact":                    {func(*recorder) error { return nil }, ""},
-		"missing":                   {func(r *recorder) error { return os.Remove(r.path(2)) }, "(index 3 and 7) cannot be restored"},
 		"empty":                     {func(r *recorder) error { return os.Truncate(r.path(2), 0) }, "it has 0 bytes"},
 		"cut in a block":            {func(r *recorder) error { return os.Truncate(r.path(2), 40) }, "truncated"},
 		"cut between blocks":        {func(r *recorder) error { return os.Truncate(r.path(2), 12) }, "cut short"},
@@ -149,6 +150,19 @@ func TestVerifyFindsDamage(t *testing.T) {
 		if newest != 7 {
 			t.Errorf("%s: the verification has stopped at index %d", name, newest)
 		}
+	}
+}
+
+func TestVerifyFindsAMissingSegment(t *testing.T) {
+	r := record(t, 1, "abcdef")
+	manifest := onlyCluster(t, r.dir).Chains[0].DescribeFiles(0, 0)
+	rig.Must(t, os.Remove(r.path(2)))
+	cluster := onlyCluster(t, r.dir)
+	cluster.Chains[0].SetManifest(manifest)
+	var newest uint64
+	faults, err := (&Reader{Target: r.dir}).Verify(t.Context(), cluster, func(v Verified) { newest = v.Index })
+	if err != nil || newest != 7 || !strings.Contains(fmt.Sprint(faults), "(index 3 and 7) cannot be restored") {
+		t.Errorf("up to index %d: %v, %v", newest, faults, err)
 	}
 }
 

@@ -61,8 +61,6 @@ type verifier struct {
 	faults   []Fault
 	// replayed is the newest progress that a replayed state has had.
 	replayed *wire.ArchiveProgress
-	// holes has the losses that the bases of a chain without a manifest show.
-	holes []Span
 }
 
 func (v *verifier) addFault(until time.Time, format string, args ...any) {
@@ -109,8 +107,10 @@ func (v *verifier) run(ctx context.Context, r *Reader) error {
 func (v *verifier) replay(ctx context.Context, r *Reader, in Interval, state *fsm.FSM) (bases int, err error) {
 	p := replayer{state: state, time: in.Start().Time}
 	result := Verified{Chain: v.chain.ID.String(), From: in.Start().Time, FromIndex: in.Start().Last, Reached: p.reached(), Bases: 1}
-	result.FollowsGap = v.examineGapBefore(in.Start(), state.Store().Archive())
 	v.replayed = state.Store().Archive()
+	if n := len(v.verified); n > 0 { // the base records from where on the cell has shipped its log
+		result.FollowsGap = v.replayed.GetStart() > v.verified[n-1].ToIndex
+	}
 
 	err = r.eachSegment(ctx, in.Segments, func(f File, s *fsm.Segment) (bool, error) {
 		passed := result.Bases
@@ -142,25 +142,6 @@ func (v *verifier) replay(ctx context.Context, r *Reader, in Interval, state *fs
 	return result.Bases, nil
 }
 
-// examineGapBefore reports whether the cell has given up the entries between the last verified state and a base. The
-// progress in that base tells from where on the cell has shipped its log. If the cell believed to have shipped them, they
-// are a hole.
-func (v *verifier) examineGapBefore(base File, progress *wire.ArchiveProgress) (isReported bool) {
-	if len(v.verified) == 0 {
-		return false
-	}
-	last := v.verified[len(v.verified)-1]
-	switch {
-	case progress.GetStart() > last.ToIndex:
-		return true
-	case base.Last <= last.ToIndex:
-	case progress.GetIndex() <= last.ToIndex && len(v.chain.SegmentsAfter(last.ToIndex)) == 0: // the base has overtaken the segments
-	default:
-		v.holes = append(v.holes, Span{From: last.To, FromIndex: last.ToIndex, To: base.Time, ToIndex: base.Last})
-	}
-	return false
-}
-
 // compareWithManifest adds the faults that only a comparison with the cell's own record shows.
 func (v *verifier) compareWithManifest() {
 	chain := *v.chain
@@ -171,13 +152,6 @@ func (v *verifier) compareWithManifest() {
 		chain.setEarlierManifest(manifestOf(v.replayed))
 	}
 	losses := subtract(chain.Recorded(), v.verified)
-	if chain.Manifest == nil {
-		for _, hole := range v.holes {
-			if !slices.ContainsFunc(losses, func(s Span) bool { return s.FromIndex == hole.FromIndex }) {
-				losses = append(losses, hole)
-			}
-		}
-	}
 	for _, base := range chain.MissingBases() {
 		v.addFault(base.Time, "the base of %s, at index %d, is missing or cut short", FormatTime(base.Time), base.Last)
 	}

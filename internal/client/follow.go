@@ -33,11 +33,6 @@ func (q *followedQuery) refuse(why *wire.Error) {
 	q.receive(&wire.FollowedReply{Code: why.Code, Message: why.Message, Last: true})
 }
 
-var errCannotFollow = wire.Errorf(
-	wire.Code_WRONG_VERSION,
-	"the session's owner runs release 0.3, which cannot follow a query: upgrade the nodes",
-)
-
 // follow begins to follow a query.
 func (m *sessionMachine) follow(q *followedQuery) {
 	if why := m.checkRequest(q.method, q.payload); why != nil {
@@ -55,12 +50,6 @@ func (m *sessionMachine) follow(q *followedQuery) {
 func (m *sessionMachine) resumeFollowed() {
 	if m.serving == nil {
 		return
-	}
-	if !m.ownerServesFollow {
-		for _, q := range m.followed {
-			q.refuse(errCannotFollow)
-		}
-		m.followed = nil
 	}
 	for _, q := range m.followed {
 		if q.route != m.serving {

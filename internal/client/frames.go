@@ -242,7 +242,6 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 	m.pushes.repeatAck(now)
 	m.resumeSignals(now)
 	m.resumeStreams(now)
-	m.ownerServesFollow = a.GetServesFollow()
 	m.resumeFollowed()
 	m.sendLeave()
 }

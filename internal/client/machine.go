@@ -53,9 +53,8 @@ type sessionMachine struct {
 	streams []*streamState // until the owner has released them
 	boot    bootClock
 
-	followed          []*followedQuery
-	lastFollowedID    uint64
-	ownerServesFollow bool // from the latest Attached
+	followed       []*followedQuery
+	lastFollowedID uint64
 
 	nextRoute int
 	serving   *route // set if and only if state.hasOwner

@@ -20,11 +20,8 @@ func (b backupPolicy) requestBase(ctx context.Context, _ struct{}) (admin.BaseRe
 	if err != nil {
 		return admin.BaseRequest{}, err
 	}
-	switch code := res[0].GetCode(); code {
-	case wire.Code_OK:
+	if res[0].GetCode() == wire.Code_OK {
 		return admin.BaseRequest{Index: res[0].GetPosition() >> store.PositionBits}, nil
-	case wire.Code_UPGRADE_NOT_FINAL:
-		return admin.BaseRequest{}, wire.Errorf(code, "run `baton upgrade finalize` first, which also writes a base")
 	}
 	return admin.BaseRequest{}, wire.Errorf(wire.Code_RETRY, "the backup has not begun at its target yet: see `baton status`")
 }

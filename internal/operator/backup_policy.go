@@ -38,7 +38,7 @@ func (b backupPolicy) current() (p *wire.BackupPolicy) {
 // says anything about keys. It fails if a lock-out has left no key that it trusts, because the backup must not be plain.
 func (b backupPolicy) keys() (backup.PublicKeys, error) {
 	switch p := b.current(); {
-	case p.GetBy() == wire.PausedAtLevel2, p.Paused().GetNeedsKeys() && len(p.GetKeys()) == 0:
+	case p.GetPause().GetNeedsKeys() && len(p.GetKeys()) == 0:
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%v", describeBackupPause(p))
 	case len(p.GetKeys()) > 0 || p.GetByOperator():
 		return backup.ParsePublicKeys(p.GetKeys()...)
@@ -63,7 +63,7 @@ func describeBackupPolicy(p *wire.BackupPolicy) admin.BackupPolicy {
 
 // describeBackupPause returns nil unless a lock-out has paused the policy.
 func describeBackupPause(p *wire.BackupPolicy) *admin.BackupPause {
-	pause := p.Paused()
+	pause := p.GetPause()
 	if pause == nil {
 		return nil
 	}
@@ -71,8 +71,6 @@ func describeBackupPause(p *wire.BackupPolicy) *admin.BackupPause {
 }
 
 func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) (admin.BackupPolicy, error) {
-	var recordsMakers bool
-	b.cfg.State.View(func(st *store.Reader) { recordsMakers = store.RecordsBackupMakers(st) })
 	old := b.current()
 	next, err := b.prepare(ctx, old, change)
 	if err != nil {
@@ -82,11 +80,8 @@ func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) 
 	if err := b.cfg.Trust.Check(caller); err != nil { // whoever runs the target can stretch its test beyond a lock-out
 		return admin.BackupPolicy{}, err
 	}
-	cmd := &wire.SetBackupPolicy{Policy: next}
-	if recordsMakers {
-		cmd.Maker = caller.Maker()
-		next.RecordMakers(old, wire.BackupChange{Maker: caller.ID, NamesTarget: change.Target != nil, NamesKeys: change.EncryptTo != nil})
-	}
+	cmd := &wire.SetBackupPolicy{Policy: next, Maker: caller.Maker()}
+	next.RecordMakers(old, wire.BackupChange{Maker: caller.ID, NamesTarget: change.Target != nil, NamesKeys: change.EncryptTo != nil})
 	res, err := b.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: cmd}})
 	if err != nil {
 		return admin.BackupPolicy{}, err
@@ -111,10 +106,7 @@ func (b backupPolicy) prepare(ctx context.Context, old *wire.BackupPolicy, chang
 	next := proto.CloneOf(old)
 	next.Version++
 	next.Makers = nil
-	next.Pause = remainingPause(old.Paused(), change)
-	if next.Pause != nil && old.GetBy() == wire.PausedAtLevel2 { // such a pause cannot end in steps
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the policy is unchanged, because %v", describeBackupPause(old))
-	}
+	next.Pause = remainingPause(old.GetPause(), change)
 	next.ByOperator, next.By = true, cmp.Or(change.By, "operator")
 	changeTarget(next, change)
 	if change.EncryptTo != nil {
@@ -170,20 +162,12 @@ func remainingPause(pause *wire.BackupPause, change admin.BackupPolicyChange) *w
 }
 
 func (b backupPolicy) checkTarget(ctx context.Context, old, next *wire.BackupPolicy) error {
-	var allowsOptions bool // they came with the same feature level as the makers
-	b.cfg.State.View(func(st *store.Reader) { allowsOptions = store.RecordsBackupMakers(st) })
 	beginsToDelete := old.GetRetainUs() == 0 && next.GetRetainUs() != 0
 	switch {
 	case next.Target == "" && next.Endpoint != "":
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an endpoint needs a bucket as the target")
 	case next.HasBucketOptions() && (next.Target == "" || filepath.IsAbs(next.Target)):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a region and server-side encryption need a bucket as the target")
-	case next.HasBucketOptions() && !allowsOptions:
-		return wire.Errorf(
-			wire.Code_UPGRADE_NOT_FINAL,
-			"a region and server-side encryption need feature level %d in all cells: run `baton upgrade finalize`",
-			wire.BucketOptionsLevel,
-		)
 	case next.Target == "" || next.HasSameAccess(old) && !beginsToDelete:
 		return nil
 	}

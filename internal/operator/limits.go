@@ -39,8 +39,6 @@ func (o *Operator) checkLimits(c admin.LimitsChange) error {
 	isOutside := func(us int64, low, high time.Duration) bool {
 		return us != 0 && (us < low.Microseconds() || us > high.Microseconds())
 	}
-	var allowsTuning bool
-	o.cfg.State.View(func(st *store.Reader) { allowsTuning = store.AllowsTuning(st) })
 	switch {
 	case c == admin.LimitsChange{By: c.By}:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
@@ -48,12 +46,6 @@ func (o *Operator) checkLimits(c admin.LimitsChange) error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a lease lasts %v to %v", lease.TMin, lease.TMax)
 	case isOutside(c.EraseWithinUS, wire.EraseWithinMin, wire.EraseWithinMax):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "erase-within is from %v to %v", wire.EraseWithinMin, wire.EraseWithinMax)
-	case c.Tuning != admin.Tuning{} && !allowsTuning:
-		return wire.Errorf(
-			wire.Code_UPGRADE_NOT_FINAL,
-			"the settings of the nodes' behaviour need feature level %d in all cells: run `baton upgrade finalize`",
-			wire.TuningLevel,
-		)
 	}
 	return TuningRow(c.Tuning).Check()
 }

@@ -58,7 +58,7 @@ func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.Re
 	}}})
 	ref := admin.RestoreRef{ID: req.ID, Nonce: req.Nonce, Number: res.GetCurrent(), Replaces: res.GetEpoch() != 0}
 	r.cfg.State.View(func(st *store.Reader) {
-		if st.Archive() != nil { // an older build, which refuses unknown fields, may get the next request otherwise
+		if st.Archive() != nil {
 			ref.Index, ref.Cell = res.GetPosition()>>store.PositionBits, st.Cells().Own().GetName()
 		}
 	})
@@ -74,11 +74,6 @@ func (r restores) stage(ctx context.Context, req admin.RestorePage) (struct{}, e
 	}
 	if code := store.CheckRestorePage(page); code != wire.Code_OK {
 		return struct{}{}, errNotRestored(req.ID, code)
-	}
-	var level uint32
-	r.cfg.State.View(func(st *store.Reader) { level = st.FeatureLevel() })
-	if level < wire.StepsLevel && wire.IsJournal(page.GetCollection().GetName()) { // an older build applies other limits to it
-		return struct{}{}, wire.ErrNeedsLevel("a task with steps", wire.StepsLevel, level)
 	}
 	_, err := r.propose(ctx, &wire.Command{Kind: &wire.Command_StageRestore{StageRestore: &wire.StageRestore{
 		Session: req.ID, Nonce: req.Nonce, Restore: req.Number, Number: req.Page, Page: page,

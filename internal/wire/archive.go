@@ -6,11 +6,6 @@ import (
 )
 
 const (
-	// ManifestLevel is the feature level from which a cell keeps an ArchiveManifest, and marks its target.
-	ManifestLevel = 3
-	// PausedTTLLevel is the feature level from which WallClock and TimeJump have the field restored_us.
-	PausedTTLLevel = 3
-
 	// The bounds of the lists in an ArchiveManifest. It has at most one run more than it has bases.
 	ManifestBasesMax  = 64
 	ManifestLossesMax = 16

@@ -19,9 +19,6 @@ const (
 	backupTextBytesMax = 2048
 )
 
-// BucketOptionsLevel is the feature level from which a BackupPolicy has the fields region, sse and sse_key.
-const BucketOptionsLevel = 3
-
 // The values of BackupPolicy.Sse.
 const (
 	SSEStoreKey = "AES256"

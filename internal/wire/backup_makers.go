@@ -10,23 +10,8 @@ import (
 
 // A backup policy is a standing export of all data, so a lock-out must be able to tell who has set each of its parts.
 
-// BackupMakersLevel is the feature level from which a BackupPolicy has the fields makers and pause.
-const BackupMakersLevel = 3
-
-// PausedAtLevel2 is the By of a policy that a lock-out has paused below BackupMakersLevel, where the policy has no field for
-// a pause. Such a policy has no target, so builds of level 2 upload nothing either. No operator can have this name.
-const PausedAtLevel2 = "a lock-out"
-
-// Paused returns what an operator must set again after a lock-out, or nil if the policy is not paused. p may be nil.
-func (p *BackupPolicy) Paused() *BackupPause {
-	if p.GetBy() == PausedAtLevel2 {
-		return &BackupPause{NeedsTarget: true, NeedsKeys: true}
-	}
-	return p.GetPause()
-}
-
 // Uploads reports whether the cluster writes an archive under this policy. p may be nil.
-func (p *BackupPolicy) Uploads() bool { return p.GetTarget() != "" && p.Paused() == nil }
+func (p *BackupPolicy) Uploads() bool { return p.GetTarget() != "" && p.GetPause() == nil }
 
 // BackupPart is a part of a BackupPolicy that somebody has set, and that a lock-out keeps or revokes.
 type BackupPart struct {
@@ -44,11 +29,8 @@ func (b BackupPart) ID() string {
 	return hex.EncodeToString(sum[:IDBytes])
 }
 
-// Parts returns the target and the keys of a policy, or their removals. A policy that is PausedAtLevel2 has none. p may be nil.
+// Parts returns the target and the keys of a policy, or their removals. p may be nil.
 func (p *BackupPolicy) Parts() (parts []BackupPart) {
-	if p.GetBy() == PausedAtLevel2 {
-		return nil
-	}
 	makers := p.makersOrUnknown()
 	if makers.Target != "" {
 		parts = append(parts, BackupPart{Value: p.Target, Endpoint: p.Endpoint, SSEKey: p.SseKey, Maker: makers.Target})

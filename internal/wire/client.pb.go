@@ -92,7 +92,6 @@ type ClientFrame struct {
 	//	*ClientFrame_Confirm
 	//	*ClientFrame_Signal
 	//	*ClientFrame_SignalsWanted
-	//	*ClientFrame_Stream
 	//	*ClientFrame_StreamInput
 	//	*ClientFrame_Follow
 	//	*ClientFrame_FollowAck
@@ -232,15 +231,6 @@ func (x *ClientFrame) GetSignalsWanted() *SignalsWanted {
 	return nil
 }
 
-func (x *ClientFrame) GetStream() *StreamReq {
-	if x != nil {
-		if x, ok := x.Kind.(*ClientFrame_Stream); ok {
-			return x.Stream
-		}
-	}
-	return nil
-}
-
 func (x *ClientFrame) GetStreamInput() *StreamInput {
 	if x != nil {
 		if x, ok := x.Kind.(*ClientFrame_StreamInput); ok {
@@ -316,10 +306,6 @@ type ClientFrame_SignalsWanted struct {
 	SignalsWanted *SignalsWanted `protobuf:"bytes,15,opt,name=signals_wanted,json=signalsWanted,proto3,oneof"`
 }
 
-type ClientFrame_Stream struct {
-	Stream *StreamReq `protobuf:"bytes,20,opt,name=stream,proto3,oneof"`
-}
-
 type ClientFrame_StreamInput struct {
 	StreamInput *StreamInput `protobuf:"bytes,24,opt,name=stream_input,json=streamInput,proto3,oneof"`
 }
@@ -353,8 +339,6 @@ func (*ClientFrame_Confirm) isClientFrame_Kind() {}
 func (*ClientFrame_Signal) isClientFrame_Kind() {}
 
 func (*ClientFrame_SignalsWanted) isClientFrame_Kind() {}
-
-func (*ClientFrame_Stream) isClientFrame_Kind() {}
 
 func (*ClientFrame_StreamInput) isClientFrame_Kind() {}
 
@@ -1873,10 +1857,9 @@ type Attached struct {
 	Recovery   uint32     `protobuf:"varint,24,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // changes when the session goes back to an older state; never 0
 	// last_push is the position before push_next, as the HTTP API writes it: the seq, a hyphen and the session's life.
 	LastPush      string `protobuf:"bytes,30,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"`
-	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"`                                        // the client's TabID
-	StandBySoon   bool   `protobuf:"varint,42,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"`  // see Successor
-	IdentityTag   string `protobuf:"bytes,43,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"`     // stands for the client's identity, also for the anonymous one; see IdentityTag
-	ServesFollow  bool   `protobuf:"varint,44,opt,name=serves_follow,json=servesFollow,proto3" json:"serves_follow,omitempty"` // the owner accepts Follow, at which an owner of release 0.3 would end the stream
+	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"`                                       // the client's TabID
+	StandBySoon   bool   `protobuf:"varint,42,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"` // see Successor
+	IdentityTag   string `protobuf:"bytes,43,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"`    // stands for the client's identity, also for the anonymous one; see IdentityTag
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2051,13 +2034,6 @@ func (x *Attached) GetIdentityTag() string {
 		return x.IdentityTag
 	}
 	return ""
-}
-
-func (x *Attached) GetServesFollow() bool {
-	if x != nil {
-		return x.ServesFollow
-	}
-	return false
 }
 
 type Redirect struct {
@@ -2623,38 +2599,6 @@ func (x *Bye) GetOtherNonce() []byte {
 	return nil
 }
 
-// StreamReq is the first frame of a byte stream of release 0.3. The response is Bye STREAM_LOST.
-type StreamReq struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StreamReq) Reset() {
-	*x = StreamReq{}
-	mi := &file_wire_client_proto_msgTypes[26]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StreamReq) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StreamReq) ProtoMessage() {}
-
-func (x *StreamReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[26]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
 // StreamInput is what a client sends about one of its streams, after a call of StreamOpenPrefix has returned the
 // stream's id. The first StreamInput of an attachment makes the owner send the stream's output there. Each repeats the
 // client's state, and may carry one message.
@@ -2675,7 +2619,7 @@ type StreamInput struct {
 
 func (x *StreamInput) Reset() {
 	*x = StreamInput{}
-	mi := &file_wire_client_proto_msgTypes[27]
+	mi := &file_wire_client_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2687,7 +2631,7 @@ func (x *StreamInput) String() string {
 func (*StreamInput) ProtoMessage() {}
 
 func (x *StreamInput) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[27]
+	mi := &file_wire_client_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2770,7 +2714,7 @@ type StreamOutput struct {
 
 func (x *StreamOutput) Reset() {
 	*x = StreamOutput{}
-	mi := &file_wire_client_proto_msgTypes[28]
+	mi := &file_wire_client_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2782,7 +2726,7 @@ func (x *StreamOutput) String() string {
 func (*StreamOutput) ProtoMessage() {}
 
 func (x *StreamOutput) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[28]
+	mi := &file_wire_client_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +2800,7 @@ type Follow struct {
 
 func (x *Follow) Reset() {
 	*x = Follow{}
-	mi := &file_wire_client_proto_msgTypes[29]
+	mi := &file_wire_client_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2868,7 +2812,7 @@ func (x *Follow) String() string {
 func (*Follow) ProtoMessage() {}
 
 func (x *Follow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[29]
+	mi := &file_wire_client_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +2866,7 @@ type FollowedReply struct {
 
 func (x *FollowedReply) Reset() {
 	*x = FollowedReply{}
-	mi := &file_wire_client_proto_msgTypes[30]
+	mi := &file_wire_client_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2934,7 +2878,7 @@ func (x *FollowedReply) String() string {
 func (*FollowedReply) ProtoMessage() {}
 
 func (x *FollowedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[30]
+	mi := &file_wire_client_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2998,7 +2942,7 @@ type FollowAck struct {
 
 func (x *FollowAck) Reset() {
 	*x = FollowAck{}
-	mi := &file_wire_client_proto_msgTypes[31]
+	mi := &file_wire_client_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3010,7 +2954,7 @@ func (x *FollowAck) String() string {
 func (*FollowAck) ProtoMessage() {}
 
 func (x *FollowAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[31]
+	mi := &file_wire_client_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3048,7 +2992,7 @@ type Standing struct {
 
 func (x *Standing) Reset() {
 	*x = Standing{}
-	mi := &file_wire_client_proto_msgTypes[32]
+	mi := &file_wire_client_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3004,7 @@ func (x *Standing) String() string {
 func (*Standing) ProtoMessage() {}
 
 func (x *Standing) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[32]
+	mi := &file_wire_client_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3098,7 +3042,7 @@ type Successor struct {
 
 func (x *Successor) Reset() {
 	*x = Successor{}
-	mi := &file_wire_client_proto_msgTypes[33]
+	mi := &file_wire_client_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3054,7 @@ func (x *Successor) String() string {
 func (*Successor) ProtoMessage() {}
 
 func (x *Successor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[33]
+	mi := &file_wire_client_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3103,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_wire_client_proto_msgTypes[34]
+	mi := &file_wire_client_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3171,7 +3115,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[34]
+	mi := &file_wire_client_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3234,7 +3178,7 @@ type SignalsWanted struct {
 
 func (x *SignalsWanted) Reset() {
 	*x = SignalsWanted{}
-	mi := &file_wire_client_proto_msgTypes[35]
+	mi := &file_wire_client_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3246,7 +3190,7 @@ func (x *SignalsWanted) String() string {
 func (*SignalsWanted) ProtoMessage() {}
 
 func (x *SignalsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[35]
+	mi := &file_wire_client_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3277,7 +3221,7 @@ type Signals struct {
 
 func (x *Signals) Reset() {
 	*x = Signals{}
-	mi := &file_wire_client_proto_msgTypes[36]
+	mi := &file_wire_client_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3289,7 +3233,7 @@ func (x *Signals) String() string {
 func (*Signals) ProtoMessage() {}
 
 func (x *Signals) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_client_proto_msgTypes[36]
+	mi := &file_wire_client_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3332,7 +3276,7 @@ var File_wire_client_proto protoreflect.FileDescriptor
 
 const file_wire_client_proto_rawDesc = "" +
 	"\n" +
-	"\x11wire/client.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"\xba\x06\n" +
+	"\x11wire/client.proto\x12\rbaton.wire.v1\x1a\x0fwire/code.proto\"\x80\x06\n" +
 	"\vClientFrame\x12,\n" +
 	"\x05hello\x18\x01 \x01(\v2\x14.baton.wire.v1.HelloH\x00R\x05hello\x12,\n" +
 	"\x04open\x18\x02 \x01(\v2\x16.baton.wire.v1.OpenReqH\x00R\x04open\x122\n" +
@@ -3344,13 +3288,12 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x06detach\x18\b \x01(\v2\x18.baton.wire.v1.DetachReqH\x00R\x06detach\x122\n" +
 	"\aconfirm\x18\t \x01(\v2\x16.baton.wire.v1.ConfirmH\x00R\aconfirm\x12/\n" +
 	"\x06signal\x18\x0e \x01(\v2\x15.baton.wire.v1.SignalH\x00R\x06signal\x12E\n" +
-	"\x0esignals_wanted\x18\x0f \x01(\v2\x1c.baton.wire.v1.SignalsWantedH\x00R\rsignalsWanted\x122\n" +
-	"\x06stream\x18\x14 \x01(\v2\x18.baton.wire.v1.StreamReqH\x00R\x06stream\x12?\n" +
+	"\x0esignals_wanted\x18\x0f \x01(\v2\x1c.baton.wire.v1.SignalsWantedH\x00R\rsignalsWanted\x12?\n" +
 	"\fstream_input\x18\x18 \x01(\v2\x1a.baton.wire.v1.StreamInputH\x00R\vstreamInput\x12/\n" +
 	"\x06follow\x18\x19 \x01(\v2\x15.baton.wire.v1.FollowH\x00R\x06follow\x129\n" +
 	"\n" +
 	"follow_ack\x18\x1a \x01(\v2\x18.baton.wire.v1.FollowAckH\x00R\tfollowAckB\x06\n" +
-	"\x04kindJ\x04\b\x15\x10\x18\"\xa8\a\n" +
+	"\x04kind\"\xa2\a\n" +
 	"\vServerFrame\x12.\n" +
 	"\x05hello\x18\x01 \x01(\v2\x16.baton.wire.v1.HelloOKH\x00R\x05hello\x125\n" +
 	"\battached\x18\x02 \x01(\v2\x17.baton.wire.v1.AttachedH\x00R\battached\x125\n" +
@@ -3371,7 +3314,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\asignals\x18\x0f \x01(\v2\x16.baton.wire.v1.SignalsH\x00R\asignals\x12B\n" +
 	"\rstream_output\x18\x18 \x01(\v2\x1b.baton.wire.v1.StreamOutputH\x00R\fstreamOutput\x12E\n" +
 	"\x0efollowed_reply\x18\x19 \x01(\v2\x1c.baton.wire.v1.FollowedReplyH\x00R\rfollowedReplyB\x06\n" +
-	"\x04kindJ\x04\b\x14\x10\x18\"@\n" +
+	"\x04kind\"@\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -3406,7 +3349,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\x12\x15\n" +
 	"\x05guest\x18\x8e\x04 \x01(\bR\x05guest\x12\x11\n" +
 	"\x03tab\x18\x9c\x04 \x01(\fR\x03tab\x12\x17\n" +
-	"\x06listen\x18\x9d\x04 \x01(\bR\x06listen\"\x85\x05\n" +
+	"\x06listen\x18\x9d\x04 \x01(\bR\x06listen\"\xff\x04\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -3433,7 +3376,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\fidentity_tag\x18@ \x01(\tR\videntityTag\x12\x12\n" +
 	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
 	"\x05grant\x18? \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1a\n" +
-	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\xca\x03\n" +
+	"\brecovery\x18\x10 \x01(\rR\brecovery\"\xca\x03\n" +
 	"\x05Grant\x12\x1a\n" +
 	"\bidentity\x18\x01 \x01(\tR\bidentity\x123\n" +
 	"\aallowed\x18\x02 \x01(\x0e2\x19.baton.wire.v1.PermissionR\aallowed\x127\n" +
@@ -3487,7 +3430,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xb2\x05\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x87\x05\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3515,8 +3458,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\tlast_push\x18\x1e \x01(\tR\blastPush\x12\x10\n" +
 	"\x03tab\x18) \x01(\tR\x03tab\x12\"\n" +
 	"\rstand_by_soon\x18* \x01(\bR\vstandBySoon\x12!\n" +
-	"\fidentity_tag\x18+ \x01(\tR\videntityTag\x12#\n" +
-	"\rserves_follow\x18, \x01(\bR\fservesFollowJ\x04\b\x14\x10\x15\"O\n" +
+	"\fidentity_tag\x18+ \x01(\tR\videntityTag\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xc2\x02\n" +
@@ -3560,8 +3502,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"cluster_id\x18\x05 \x01(\fR\tclusterId\x12$\n" +
 	"\rother_session\x18\x88\x04 \x01(\tR\fotherSession\x12 \n" +
 	"\vother_nonce\x18\x89\x04 \x01(\fR\n" +
-	"otherNonce\"\x11\n" +
-	"\tStreamReqJ\x04\b\x01\x10\x0f\"\xcd\x01\n" +
+	"otherNonce\"\xcd\x01\n" +
 	"\vStreamInput\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1a\n" +
 	"\breceived\x18\x02 \x01(\x04R\breceived\x12\x16\n" +
@@ -3625,7 +3566,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x13PERMISSION_INTERNAL\x10\x04B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_client_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_wire_client_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_wire_client_proto_goTypes = []any{
 	(Permission)(0),       // 0: baton.wire.v1.Permission
 	(*ClientFrame)(nil),   // 1: baton.wire.v1.ClientFrame
@@ -3654,19 +3595,18 @@ var file_wire_client_proto_goTypes = []any{
 	(*Unfrozen)(nil),      // 24: baton.wire.v1.Unfrozen
 	(*Bounced)(nil),       // 25: baton.wire.v1.Bounced
 	(*Bye)(nil),           // 26: baton.wire.v1.Bye
-	(*StreamReq)(nil),     // 27: baton.wire.v1.StreamReq
-	(*StreamInput)(nil),   // 28: baton.wire.v1.StreamInput
-	(*StreamOutput)(nil),  // 29: baton.wire.v1.StreamOutput
-	(*Follow)(nil),        // 30: baton.wire.v1.Follow
-	(*FollowedReply)(nil), // 31: baton.wire.v1.FollowedReply
-	(*FollowAck)(nil),     // 32: baton.wire.v1.FollowAck
-	(*Standing)(nil),      // 33: baton.wire.v1.Standing
-	(*Successor)(nil),     // 34: baton.wire.v1.Successor
-	(*Signal)(nil),        // 35: baton.wire.v1.Signal
-	(*SignalsWanted)(nil), // 36: baton.wire.v1.SignalsWanted
-	(*Signals)(nil),       // 37: baton.wire.v1.Signals
-	(Code)(0),             // 38: baton.wire.v1.Code
-	(*StreamEnd)(nil),     // 39: baton.wire.v1.StreamEnd
+	(*StreamInput)(nil),   // 27: baton.wire.v1.StreamInput
+	(*StreamOutput)(nil),  // 28: baton.wire.v1.StreamOutput
+	(*Follow)(nil),        // 29: baton.wire.v1.Follow
+	(*FollowedReply)(nil), // 30: baton.wire.v1.FollowedReply
+	(*FollowAck)(nil),     // 31: baton.wire.v1.FollowAck
+	(*Standing)(nil),      // 32: baton.wire.v1.Standing
+	(*Successor)(nil),     // 33: baton.wire.v1.Successor
+	(*Signal)(nil),        // 34: baton.wire.v1.Signal
+	(*SignalsWanted)(nil), // 35: baton.wire.v1.SignalsWanted
+	(*Signals)(nil),       // 36: baton.wire.v1.Signals
+	(Code)(0),             // 37: baton.wire.v1.Code
+	(*StreamEnd)(nil),     // 38: baton.wire.v1.StreamEnd
 }
 var file_wire_client_proto_depIdxs = []int32{
 	3,  // 0: baton.wire.v1.ClientFrame.hello:type_name -> baton.wire.v1.Hello
@@ -3678,55 +3618,54 @@ var file_wire_client_proto_depIdxs = []int32{
 	14, // 6: baton.wire.v1.ClientFrame.close:type_name -> baton.wire.v1.CloseReq
 	15, // 7: baton.wire.v1.ClientFrame.detach:type_name -> baton.wire.v1.DetachReq
 	16, // 8: baton.wire.v1.ClientFrame.confirm:type_name -> baton.wire.v1.Confirm
-	35, // 9: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
-	36, // 10: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
-	27, // 11: baton.wire.v1.ClientFrame.stream:type_name -> baton.wire.v1.StreamReq
-	28, // 12: baton.wire.v1.ClientFrame.stream_input:type_name -> baton.wire.v1.StreamInput
-	30, // 13: baton.wire.v1.ClientFrame.follow:type_name -> baton.wire.v1.Follow
-	32, // 14: baton.wire.v1.ClientFrame.follow_ack:type_name -> baton.wire.v1.FollowAck
-	5,  // 15: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
-	17, // 16: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
-	18, // 17: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
-	19, // 18: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
-	20, // 19: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
-	21, // 20: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
-	22, // 21: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
-	23, // 22: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
-	24, // 23: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
-	25, // 24: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
-	26, // 25: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
-	13, // 26: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
-	33, // 27: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
-	34, // 28: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
-	37, // 29: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
-	29, // 30: baton.wire.v1.ServerFrame.stream_output:type_name -> baton.wire.v1.StreamOutput
-	31, // 31: baton.wire.v1.ServerFrame.followed_reply:type_name -> baton.wire.v1.FollowedReply
-	4,  // 32: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
-	4,  // 33: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
-	8,  // 34: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
-	0,  // 35: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
-	0,  // 36: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
-	9,  // 37: baton.wire.v1.Grant.login:type_name -> baton.wire.v1.Login
-	0,  // 38: baton.wire.v1.Login.permission:type_name -> baton.wire.v1.Permission
-	4,  // 39: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
-	4,  // 40: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
-	0,  // 41: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
-	4,  // 42: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
-	38, // 43: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
-	4,  // 44: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
-	38, // 45: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
-	38, // 46: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
-	39, // 47: baton.wire.v1.StreamOutput.end:type_name -> baton.wire.v1.StreamEnd
-	38, // 48: baton.wire.v1.FollowedReply.code:type_name -> baton.wire.v1.Code
-	4,  // 49: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
-	4,  // 50: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
-	38, // 51: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
-	35, // 52: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	34, // 9: baton.wire.v1.ClientFrame.signal:type_name -> baton.wire.v1.Signal
+	35, // 10: baton.wire.v1.ClientFrame.signals_wanted:type_name -> baton.wire.v1.SignalsWanted
+	27, // 11: baton.wire.v1.ClientFrame.stream_input:type_name -> baton.wire.v1.StreamInput
+	29, // 12: baton.wire.v1.ClientFrame.follow:type_name -> baton.wire.v1.Follow
+	31, // 13: baton.wire.v1.ClientFrame.follow_ack:type_name -> baton.wire.v1.FollowAck
+	5,  // 14: baton.wire.v1.ServerFrame.hello:type_name -> baton.wire.v1.HelloOK
+	17, // 15: baton.wire.v1.ServerFrame.attached:type_name -> baton.wire.v1.Attached
+	18, // 16: baton.wire.v1.ServerFrame.redirect:type_name -> baton.wire.v1.Redirect
+	19, // 17: baton.wire.v1.ServerFrame.response:type_name -> baton.wire.v1.Response
+	20, // 18: baton.wire.v1.ServerFrame.push:type_name -> baton.wire.v1.PushFrame
+	21, // 19: baton.wire.v1.ServerFrame.pivot:type_name -> baton.wire.v1.Pivot
+	22, // 20: baton.wire.v1.ServerFrame.warm:type_name -> baton.wire.v1.Warm
+	23, // 21: baton.wire.v1.ServerFrame.frozen:type_name -> baton.wire.v1.Frozen
+	24, // 22: baton.wire.v1.ServerFrame.unfrozen:type_name -> baton.wire.v1.Unfrozen
+	25, // 23: baton.wire.v1.ServerFrame.bounced:type_name -> baton.wire.v1.Bounced
+	26, // 24: baton.wire.v1.ServerFrame.bye:type_name -> baton.wire.v1.Bye
+	13, // 25: baton.wire.v1.ServerFrame.ack_wanted:type_name -> baton.wire.v1.AckWanted
+	32, // 26: baton.wire.v1.ServerFrame.standing:type_name -> baton.wire.v1.Standing
+	33, // 27: baton.wire.v1.ServerFrame.successor:type_name -> baton.wire.v1.Successor
+	36, // 28: baton.wire.v1.ServerFrame.signals:type_name -> baton.wire.v1.Signals
+	28, // 29: baton.wire.v1.ServerFrame.stream_output:type_name -> baton.wire.v1.StreamOutput
+	30, // 30: baton.wire.v1.ServerFrame.followed_reply:type_name -> baton.wire.v1.FollowedReply
+	4,  // 31: baton.wire.v1.HelloOK.self:type_name -> baton.wire.v1.NodeInfo
+	4,  // 32: baton.wire.v1.HelloOK.nodes:type_name -> baton.wire.v1.NodeInfo
+	8,  // 33: baton.wire.v1.AttachReq.grant:type_name -> baton.wire.v1.Grant
+	0,  // 34: baton.wire.v1.Grant.allowed:type_name -> baton.wire.v1.Permission
+	0,  // 35: baton.wire.v1.Grant.requested:type_name -> baton.wire.v1.Permission
+	9,  // 36: baton.wire.v1.Grant.login:type_name -> baton.wire.v1.Login
+	0,  // 37: baton.wire.v1.Login.permission:type_name -> baton.wire.v1.Permission
+	4,  // 38: baton.wire.v1.Attached.node:type_name -> baton.wire.v1.NodeInfo
+	4,  // 39: baton.wire.v1.Attached.successor:type_name -> baton.wire.v1.NodeInfo
+	0,  // 40: baton.wire.v1.Attached.permission:type_name -> baton.wire.v1.Permission
+	4,  // 41: baton.wire.v1.Redirect.owner:type_name -> baton.wire.v1.NodeInfo
+	37, // 42: baton.wire.v1.Response.code:type_name -> baton.wire.v1.Code
+	4,  // 43: baton.wire.v1.Pivot.target:type_name -> baton.wire.v1.NodeInfo
+	37, // 44: baton.wire.v1.Bounced.code:type_name -> baton.wire.v1.Code
+	37, // 45: baton.wire.v1.Bye.code:type_name -> baton.wire.v1.Code
+	38, // 46: baton.wire.v1.StreamOutput.end:type_name -> baton.wire.v1.StreamEnd
+	37, // 47: baton.wire.v1.FollowedReply.code:type_name -> baton.wire.v1.Code
+	4,  // 48: baton.wire.v1.Standing.owner:type_name -> baton.wire.v1.NodeInfo
+	4,  // 49: baton.wire.v1.Successor.node:type_name -> baton.wire.v1.NodeInfo
+	37, // 50: baton.wire.v1.Signal.code:type_name -> baton.wire.v1.Code
+	34, // 51: baton.wire.v1.Signals.signals:type_name -> baton.wire.v1.Signal
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_wire_client_proto_init() }
@@ -3747,7 +3686,6 @@ func file_wire_client_proto_init() {
 		(*ClientFrame_Confirm)(nil),
 		(*ClientFrame_Signal)(nil),
 		(*ClientFrame_SignalsWanted)(nil),
-		(*ClientFrame_Stream)(nil),
 		(*ClientFrame_StreamInput)(nil),
 		(*ClientFrame_Follow)(nil),
 		(*ClientFrame_FollowAck)(nil),
@@ -3777,7 +3715,7 @@ func file_wire_client_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_client_proto_rawDesc), len(file_wire_client_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -120,7 +120,6 @@ const (
 	Code_MOVE_DEFERRED Code = 186 // by the source, the target or the application; retry later
 	// Streams.
 	Code_STREAM_LOST     Code = 200 // the client was away for too long, or the session went back to an older state
-	Code_STREAM_MOVED    Code = 201 // only from nodes of release 0.3
 	Code_STREAM_ENDED    Code = 202 // the stream has closed, or the sender has ended its messages: nothing more can be sent
 	Code_STREAM_TOO_SLOW Code = 203 // too many messages waited for the client
 	// Keys.
@@ -275,7 +274,6 @@ var (
 		185: "MOVE_REJECTED",
 		186: "MOVE_DEFERRED",
 		200: "STREAM_LOST",
-		201: "STREAM_MOVED",
 		202: "STREAM_ENDED",
 		203: "STREAM_TOO_SLOW",
 		210: "KEYS_ROTATED",
@@ -412,7 +410,6 @@ var (
 		"MOVE_REJECTED":          185,
 		"MOVE_DEFERRED":          186,
 		"STREAM_LOST":            200,
-		"STREAM_MOVED":           201,
 		"STREAM_ENDED":           202,
 		"STREAM_TOO_SLOW":        203,
 		"KEYS_ROTATED":           210,
@@ -617,7 +614,7 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rREASON_FAILED\x10\x01\x12\x14\n" +
 	"\x10REASON_CANCELLED\x10\x02\x12\x0f\n" +
 	"\vREASON_LOST\x10\x03\x12\x13\n" +
-	"\x0fREASON_TOO_SLOW\x10\x04*\xc5\x14\n" +
+	"\x0fREASON_TOO_SLOW\x10\x04*\xb2\x14\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -712,7 +709,6 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rMOVE_REJECTED\x10\xb9\x01\x12\x12\n" +
 	"\rMOVE_DEFERRED\x10\xba\x01\x12\x10\n" +
 	"\vSTREAM_LOST\x10\xc8\x01\x12\x11\n" +
-	"\fSTREAM_MOVED\x10\xc9\x01\x12\x11\n" +
 	"\fSTREAM_ENDED\x10\xca\x01\x12\x14\n" +
 	"\x0fSTREAM_TOO_SLOW\x10\xcb\x01\x12\x11\n" +
 	"\fKEYS_ROTATED\x10\xd2\x01\x12\x10\n" +

@@ -5,8 +5,6 @@ import "strings"
 // A task that has steps keeps their outcomes in a map of its session, the journal, until the task has ended.
 
 const (
-	// StepsLevel is the feature level from which tasks have steps and waits.
-	StepsLevel = 3
 	// JournalNamesMax and JournalBytesMax bound the journal of one task.
 	JournalNamesMax = 4096
 	JournalBytesMax = 16 << 20

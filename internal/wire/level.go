@@ -12,12 +12,10 @@ import (
 
 const (
 	// FeatureLevel is the highest feature level that this build can read.
-	FeatureLevel = 3
+	FeatureLevel = 4
 	// OldestLevel is the lowest feature level that this build can read. The code for lower levels is gone, so this build
 	// would apply their log entries with other results.
-	OldestLevel = 2
-	// oldestRelease is the release whose FeatureLevel is OldestLevel.
-	oldestRelease = "0.3"
+	OldestLevel = 4
 )
 
 // ErrLevelTooOld is wrapped by the errors of CheckOldestLevel.
@@ -31,46 +29,15 @@ func CheckOldestLevel(subject string, level uint32) error {
 	}
 	return Errorf(
 		Code_WRONG_VERSION,
-		"%s has feature level %d, which is %w: run release %s first, finalize that upgrade with `baton upgrade finalize`, "+
-			"and then upgrade to this build",
-		subject, level, ErrLevelTooOld, oldestRelease,
+		"%s has feature level %d, which is %w (the oldest supported level is %d): use the release that wrote it",
+		subject, level, ErrLevelTooOld, OldestLevel,
 	)
 }
 
 // fieldLevels holds the level of each field that was added to the message of a command after OldestLevel. A node refuses
 // to propose a command that has a field above the cluster's level. A new command declares its level in package store
-// instead.
-var fieldLevels = map[protoreflect.FullName]uint32{
-	"baton.wire.v1.ArchivedFile.entry_time_us": ManifestLevel,
-	"baton.wire.v1.NoteArchive.manifest":       ManifestLevel,
-	"baton.wire.v1.NoteArchive.inspection":     ManifestLevel,
-	"baton.wire.v1.NoteArchive.base_wanted":    ManifestLevel,
-	"baton.wire.v1.NoteArchive.follow_clocks":  ManifestLevel,
-	"baton.wire.v1.SyncTime.at_election":       ManifestLevel,
-	"baton.wire.v1.BackupPolicy.makers":        BackupMakersLevel,
-	"baton.wire.v1.BackupPolicy.pause":         BackupMakersLevel,
-	"baton.wire.v1.BackupPolicy.region":        BucketOptionsLevel,
-	"baton.wire.v1.BackupPolicy.sse":           BucketOptionsLevel,
-	"baton.wire.v1.BackupPolicy.sse_key":       BucketOptionsLevel,
-	"baton.wire.v1.LockOut.kept_backup_parts":  BackupMakersLevel,
-	"baton.wire.v1.SetBackupPolicy.maker":      BackupMakersLevel,
-	"baton.wire.v1.SetLimits.tuning":           TuningLevel,
-	"baton.wire.v1.SetLimits.first_tuning":     TuningLevel,
-	"baton.wire.v1.TimerState.stream":          StreamLevel,
-	"baton.wire.v1.TimerState.waiting":         StepsLevel,
-	"baton.wire.v1.TimerState.spans_restore":   StepsLevel,
-	"baton.wire.v1.ItemChange.shared":          StreamLevel,
-	"baton.wire.v1.Write.shared_values":        StreamLevel,
-	"baton.wire.v1.Write.listing":              ListingLevel,
-	"baton.wire.v1.RestorePage.listing":        ListingLevel,
-	"baton.wire.v1.Write.ttl_us":               LifecycleLevel,
-	"baton.wire.v1.HookOrigin.create":          LifecycleLevel,
-	"baton.wire.v1.HookOrigin.shorten_ttl":     LifecycleLevel,
-	"baton.wire.v1.OpenSession.is_new":         LifecycleLevel,
-	"baton.wire.v1.MessageOpen.is_new":         LifecycleLevel,
-	"baton.wire.v1.SessionRow.is_new":          LifecycleLevel,
-	"baton.wire.v1.Settings.tuning":            TuningLevel,
-}
+// instead. A key looks like "baton.wire.v1.Write.listing".
+var fieldLevels = map[protoreflect.FullName]uint32{}
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must
 // not write.

@@ -14,6 +14,7 @@ import (
 )
 
 // releasedFile lists the fields and the values of enums that a release has had. WRITE_GOLDEN=1 adds today's.
+// WRITE_GOLDEN=anew replaces the list without a check, which is allowed only before the first published release.
 const releasedFile = "testdata/released.txt"
 
 func describeField(f protoreflect.FieldDescriptor) string {
@@ -69,6 +70,10 @@ func TestFormatsOnlyGrow(t *testing.T) {
 		collectFormats(f, today)
 		return true
 	})
+	if os.Getenv("WRITE_GOLDEN") == "anew" {
+		recordFormats(t, today)
+		return
+	}
 	collectUnleveledFields((&Entry{}).ProtoReflect().Descriptor(), released, logged)
 	collectUnleveledFields((&SnapshotRecord{}).ProtoReflect().Descriptor(), released, logged)
 	for _, line := range released {
@@ -81,9 +86,13 @@ func TestFormatsOnlyGrow(t *testing.T) {
 		t.Errorf("add this new field to fieldLevels: %s", line)
 	}
 	if os.Getenv("WRITE_GOLDEN") != "" && !t.Failed() {
-		if err := os.WriteFile(releasedFile, []byte(strings.Join(slices.Sorted(maps.Keys(today)), "")), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		recordFormats(t, today)
+	}
+}
+
+func recordFormats(t *testing.T, formats map[string]bool) {
+	if err := os.WriteFile(releasedFile, []byte(strings.Join(slices.Sorted(maps.Keys(formats)), "")), 0o644); err != nil {
+		t.Fatal(err)
 	}
 }
 

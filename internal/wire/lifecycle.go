@@ -6,10 +6,6 @@ import (
 	"strings"
 )
 
-// LifecycleLevel is the feature level from which a session's type creates it and raises its TTL, and from which messages,
-// queries and listeners restart the TTL.
-const LifecycleLevel = 3
-
 // TTLAfter returns the TTL, in microseconds, that the Write leaves a session whose TTL was ttlUS.
 func (w *Write) TTLAfter(ttlUS uint64) uint64 {
 	if w.GetTtlUs() != 0 && w.GetHook().GetShortenTtl() {

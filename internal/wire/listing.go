@@ -7,9 +7,6 @@ import (
 	"unicode/utf8"
 )
 
-// ListingLevel is the feature level from which sessions have listings.
-const ListingLevel = 3
-
 // Limits of a listing. They are part of the log format.
 const (
 	TagsMax = 32

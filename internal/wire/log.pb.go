@@ -886,7 +886,6 @@ type Command struct {
 	//	*Command_SyncTime
 	//	*Command_CreateApiToken
 	//	*Command_RevokeApiToken
-	//	*Command_LevelProbe
 	//	*Command_AddCell
 	//	*Command_SetCellState
 	//	*Command_PauseHandoffs
@@ -1356,15 +1355,6 @@ func (x *Command) GetRevokeApiToken() *RevokeAPIToken {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_RevokeApiToken); ok {
 			return x.RevokeApiToken
-		}
-	}
-	return nil
-}
-
-func (x *Command) GetLevelProbe() *LevelProbe {
-	if x != nil {
-		if x, ok := x.Kind.(*Command_LevelProbe); ok {
-			return x.LevelProbe
 		}
 	}
 	return nil
@@ -1842,10 +1832,6 @@ type Command_RevokeApiToken struct {
 	RevokeApiToken *RevokeAPIToken `protobuf:"bytes,231,opt,name=revoke_api_token,json=revokeApiToken,proto3,oneof"`
 }
 
-type Command_LevelProbe struct {
-	LevelProbe *LevelProbe `protobuf:"bytes,300,opt,name=level_probe,json=levelProbe,proto3,oneof"`
-}
-
 type Command_AddCell struct {
 	AddCell *AddCell `protobuf:"bytes,500,opt,name=add_cell,json=addCell,proto3,oneof"`
 }
@@ -2063,8 +2049,6 @@ func (*Command_SyncTime) isCommand_Kind() {}
 func (*Command_CreateApiToken) isCommand_Kind() {}
 
 func (*Command_RevokeApiToken) isCommand_Kind() {}
-
-func (*Command_LevelProbe) isCommand_Kind() {}
 
 func (*Command_AddCell) isCommand_Kind() {}
 
@@ -7347,7 +7331,7 @@ func (x *Assign) GetProcessEnded() bool {
 	return false
 }
 
-// Inherit is Assign for sessions whose owner's incarnation has ended, and needs feature level 2. Their clients stay
+// Inherit is Assign for sessions whose owner's incarnation has ended. Their clients stay
 // attached, under numbers from InheritedFirst on. A session for which Assign would be refused is skipped.
 type Inherit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10715,8 +10699,8 @@ type BackupPolicy struct {
 	RetainUs   uint64                 `protobuf:"varint,6,opt,name=retain_us,json=retainUs,proto3" json:"retain_us,omitempty"`       // 0: for ever
 	ByOperator bool                   `protobuf:"varint,7,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"` // an operator has set the policy, so the flags of nodes no longer add to it
 	By         string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
-	Makers     *BackupMakers          `protobuf:"bytes,9,opt,name=makers,proto3" json:"makers,omitempty"` // absent if the policy was last changed below BackupMakersLevel
-	Pause      *BackupPause           `protobuf:"bytes,10,opt,name=pause,proto3" json:"pause,omitempty"`  // read it with BackupPolicy.Paused
+	Makers     *BackupMakers          `protobuf:"bytes,9,opt,name=makers,proto3" json:"makers,omitempty"`
+	Pause      *BackupPause           `protobuf:"bytes,10,opt,name=pause,proto3" json:"pause,omitempty"` // set while a lock-out has paused the policy
 	// These fields are options of the bucket. A change does not begin a new archive.
 	Region        string `protobuf:"bytes,11,opt,name=region,proto3" json:"region,omitempty"`               // empty: each node finds the bucket's region
 	Sse           string `protobuf:"bytes,12,opt,name=sse,proto3" json:"sse,omitempty"`                     // the header x-amz-server-side-encryption of each upload: AES256 or aws:kms; empty: no header
@@ -11013,7 +10997,7 @@ type ArchiveProgress struct {
 	UnprotectedUnixUs int64  `protobuf:"varint,10,opt,name=unprotected_unix_us,json=unprotectedUnixUs,proto3" json:"unprotected_unix_us,omitempty"`
 	Gaps              uint64 `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	GapUnixUs         int64  `protobuf:"varint,12,opt,name=gap_unix_us,json=gapUnixUs,proto3" json:"gap_unix_us,omitempty"` // when the last gap began
-	// From ManifestLevel on, nothing is uploaded until the leader has marked the target, and has committed a manifest.
+	// Nothing is uploaded until the leader has marked the target, and has committed a manifest.
 	Manifest       *ArchiveManifest `protobuf:"bytes,13,opt,name=manifest,proto3" json:"manifest,omitempty"`
 	InheritsTarget bool             `protobuf:"varint,14,opt,name=inherits_target,json=inheritsTarget,proto3" json:"inherits_target,omitempty"` // a restore or a recovery has taken the target over, so it should have the mark already
 	unknownFields  protoimpl.UnknownFields
@@ -12087,7 +12071,7 @@ type LockOut struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Keys            *RotateKeys            `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"`                                                // kinds is ignored
 	KeptTokens      [][]byte               `protobuf:"bytes,2,rep,name=kept_tokens,json=keptTokens,proto3" json:"kept_tokens,omitempty"`                  // hashes of API tokens
-	KeptBackupParts *KeptBackupParts       `protobuf:"bytes,3,opt,name=kept_backup_parts,json=keptBackupParts,proto3" json:"kept_backup_parts,omitempty"` // absent: the command leaves the backup policy alone
+	KeptBackupParts []string               `protobuf:"bytes,3,rep,name=kept_backup_parts,json=keptBackupParts,proto3" json:"kept_backup_parts,omitempty"` // of the backup policy; see BackupPart.ID
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -12131,49 +12115,9 @@ func (x *LockOut) GetKeptTokens() [][]byte {
 	return nil
 }
 
-func (x *LockOut) GetKeptBackupParts() *KeptBackupParts {
+func (x *LockOut) GetKeptBackupParts() []string {
 	if x != nil {
 		return x.KeptBackupParts
-	}
-	return nil
-}
-
-// KeptBackupParts lists the parts of the backup policy that a lock-out keeps. The lock-out revokes all others.
-type KeptBackupParts struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ids           []string               `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"` // see BackupPart.ID
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *KeptBackupParts) Reset() {
-	*x = KeptBackupParts{}
-	mi := &file_wire_log_proto_msgTypes[129]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *KeptBackupParts) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*KeptBackupParts) ProtoMessage() {}
-
-func (x *KeptBackupParts) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-func (x *KeptBackupParts) GetIds() []string {
-	if x != nil {
-		return x.Ids
 	}
 	return nil
 }
@@ -12188,7 +12132,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12200,7 +12144,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12232,7 +12176,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12244,7 +12188,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12291,7 +12235,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12303,7 +12247,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12357,7 +12301,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12369,7 +12313,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12425,7 +12369,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12437,7 +12381,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12466,7 +12410,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12478,7 +12422,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12522,7 +12466,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12534,7 +12478,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12680,7 +12624,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12692,7 +12636,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12768,7 +12712,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12780,7 +12724,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12836,7 +12780,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12848,7 +12792,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12927,7 +12871,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12939,7 +12883,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13031,7 +12975,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13043,7 +12987,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13086,7 +13030,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13098,7 +13042,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13194,7 +13138,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13206,7 +13150,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13360,7 +13304,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13372,7 +13316,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13407,7 +13351,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13419,7 +13363,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13463,7 +13407,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13475,7 +13419,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13560,7 +13504,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13572,7 +13516,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13622,7 +13566,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13634,7 +13578,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13769,7 +13713,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13781,7 +13725,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14110,7 +14054,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14122,7 +14066,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14320,7 +14264,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14332,7 +14276,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14515,7 +14459,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14527,7 +14471,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14565,7 +14509,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14577,7 +14521,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14630,7 +14574,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14642,7 +14586,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14699,7 +14643,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14711,7 +14655,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14755,7 +14699,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14767,7 +14711,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14904,7 +14848,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14916,7 +14860,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14946,7 +14890,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14958,7 +14902,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14990,38 +14934,6 @@ func (x *SnapshotEnd) GetLastSpace() uint64 {
 	return 0
 }
 
-// LevelProbe is unused: no build proposes or applies it. It stays because its number was released.
-type LevelProbe struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LevelProbe) Reset() {
-	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[159]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LevelProbe) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LevelProbe) ProtoMessage() {}
-
-func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
 // SlotRange is a run of slots that a cell got in one handoff.
 type SlotRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -15034,7 +14946,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15046,7 +14958,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15092,7 +15004,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15104,7 +15016,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15162,7 +15074,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15174,7 +15086,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15225,7 +15137,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15237,7 +15149,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15298,7 +15210,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15310,7 +15222,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15470,7 +15382,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15482,7 +15394,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15603,7 +15515,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15615,7 +15527,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15669,7 +15581,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15681,7 +15593,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15781,7 +15693,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15793,7 +15705,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15844,7 +15756,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15856,7 +15768,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15941,7 +15853,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15953,7 +15865,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15991,7 +15903,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16003,7 +15915,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16050,7 +15962,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16062,7 +15974,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16170,7 +16082,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16182,7 +16094,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16237,7 +16149,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16249,7 +16161,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16319,7 +16231,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16331,7 +16243,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16402,7 +16314,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16414,7 +16326,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16449,7 +16361,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16461,7 +16373,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16499,7 +16411,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16511,7 +16423,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16562,7 +16474,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16574,7 +16486,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16611,7 +16523,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16623,7 +16535,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16658,7 +16570,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16670,7 +16582,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16698,7 +16610,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16710,7 +16622,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16732,7 +16644,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16744,7 +16656,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16777,7 +16689,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16789,7 +16701,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16844,7 +16756,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16856,7 +16768,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16907,7 +16819,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16919,7 +16831,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16969,7 +16881,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16981,7 +16893,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17086,7 +16998,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17098,7 +17010,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17130,7 +17042,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17142,7 +17054,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17192,7 +17104,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17204,7 +17116,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17235,7 +17147,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17247,7 +17159,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17293,7 +17205,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17305,7 +17217,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17357,7 +17269,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17369,7 +17281,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17414,7 +17326,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17426,7 +17338,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17468,7 +17380,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17480,7 +17392,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17560,7 +17472,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17572,7 +17484,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17607,7 +17519,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17619,7 +17531,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17641,7 +17553,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17653,7 +17565,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17682,7 +17594,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17694,7 +17606,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17730,7 +17642,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17742,7 +17654,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17820,7 +17732,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17832,7 +17744,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[201]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17872,7 +17784,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xdb%\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x9c%\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -17924,9 +17836,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmove_idle\x18\xc8\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleH\x00R\bmoveIdle\x127\n" +
 	"\tsync_time\x18\xc9\x01 \x01(\v2\x17.baton.wire.v1.SyncTimeH\x00R\bsyncTime\x12J\n" +
 	"\x10create_api_token\x18\xe6\x01 \x01(\v2\x1d.baton.wire.v1.CreateAPITokenH\x00R\x0ecreateApiToken\x12J\n" +
-	"\x10revoke_api_token\x18\xe7\x01 \x01(\v2\x1d.baton.wire.v1.RevokeAPITokenH\x00R\x0erevokeApiToken\x12=\n" +
-	"\vlevel_probe\x18\xac\x02 \x01(\v2\x19.baton.wire.v1.LevelProbeH\x00R\n" +
-	"levelProbe\x124\n" +
+	"\x10revoke_api_token\x18\xe7\x01 \x01(\v2\x1d.baton.wire.v1.RevokeAPITokenH\x00R\x0erevokeApiToken\x124\n" +
 	"\badd_cell\x18\xf4\x03 \x01(\v2\x16.baton.wire.v1.AddCellH\x00R\aaddCell\x12D\n" +
 	"\x0eset_cell_state\x18\xf5\x03 \x01(\v2\x1b.baton.wire.v1.SetCellStateH\x00R\fsetCellState\x12F\n" +
 	"\x0epause_handoffs\x18\xf6\x03 \x01(\v2\x1c.baton.wire.v1.PauseHandoffsH\x00R\rpauseHandoffs\x12=\n" +
@@ -18924,14 +18834,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"state_hash\x18\x04 \x01(\x06R\tstateHash\"i\n" +
 	"\bSetTrust\x12*\n" +
 	"\x05trust\x18\x01 \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x121\n" +
-	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"\xa5\x01\n" +
+	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"\x85\x01\n" +
 	"\aLockOut\x12-\n" +
 	"\x04keys\x18\x01 \x01(\v2\x19.baton.wire.v1.RotateKeysR\x04keys\x12\x1f\n" +
 	"\vkept_tokens\x18\x02 \x03(\fR\n" +
-	"keptTokens\x12J\n" +
-	"\x11kept_backup_parts\x18\x03 \x01(\v2\x1e.baton.wire.v1.KeptBackupPartsR\x0fkeptBackupParts\"#\n" +
-	"\x0fKeptBackupParts\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\tR\x03ids\"$\n" +
+	"keptTokens\x12*\n" +
+	"\x11kept_backup_parts\x18\x03 \x03(\tR\x0fkeptBackupParts\"$\n" +
 	"\x0eRevokeAPIToken\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"c\n" +
 	"\x0eLiftRevocation\x12\x18\n" +
@@ -19007,7 +18915,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x17\n" +
 	"\awall_us\x18\x05 \x01(\x03R\x06wallUs\x12\x14\n" +
 	"\x05index\x18\x06 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05times\x18\a \x01(\x04R\x05times\"\x98\x02\n" +
+	"\x05times\x18\a \x01(\x04R\x05times\"\x92\x02\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -19020,7 +18928,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\arevoked\x18\a \x01(\bR\arevoked\x12\x14\n" +
 	"\x05nodes\x18\v \x01(\rR\x05nodes\x12/\n" +
 	"\x04uses\x18\f \x03(\v2\x1b.baton.wire.v1.JoinTokenUseR\x04uses\x12\x17\n" +
-	"\amade_by\x18\x14 \x01(\tR\x06madeByJ\x04\b\b\x10\v\"=\n" +
+	"\amade_by\x18\x14 \x01(\tR\x06madeBy\"=\n" +
 	"\fJoinTokenUse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bkey_hash\x18\x02 \x01(\fR\akeyHash\"\xd2\x01\n" +
@@ -19237,9 +19145,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"state_hash\x18\x02 \x01(\x04R\tstateHash\x12\x1d\n" +
 	"\n" +
-	"last_space\x18\x03 \x01(\x04R\tlastSpace\"\f\n" +
-	"\n" +
-	"LevelProbe\"W\n" +
+	"last_space\x18\x03 \x01(\x04R\tlastSpace\"W\n" +
 	"\tSlotRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x1e\n" +
@@ -19598,7 +19504,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 202)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 200)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -19742,83 +19648,81 @@ var file_wire_log_proto_goTypes = []any{
 	(*SegmentEnd)(nil),        // 139: baton.wire.v1.SegmentEnd
 	(*SetTrust)(nil),          // 140: baton.wire.v1.SetTrust
 	(*LockOut)(nil),           // 141: baton.wire.v1.LockOut
-	(*KeptBackupParts)(nil),   // 142: baton.wire.v1.KeptBackupParts
-	(*RevokeAPIToken)(nil),    // 143: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 144: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 145: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 146: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 147: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 148: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 149: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 150: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 151: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 152: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 153: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 154: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 155: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 156: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 157: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 158: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 159: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 160: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 161: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 162: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 163: baton.wire.v1.Migration
-	(*Job)(nil),               // 164: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 165: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 166: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 167: baton.wire.v1.Revocation
-	(*Row)(nil),               // 168: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 169: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 170: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 171: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),        // 172: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),         // 173: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 174: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 175: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 176: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 177: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 178: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 179: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 180: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 181: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 182: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 183: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 184: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 185: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 186: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 187: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 188: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 189: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 190: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 191: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 192: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 193: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 194: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 195: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 196: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 197: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 198: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 199: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 200: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 201: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 202: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 203: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 204: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 205: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 206: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 207: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 208: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 209: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 210: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 211: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 212: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 213: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 214: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 215: baton.wire.v1.Code
-	(*Login)(nil),             // 216: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 217: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 218: baton.wire.v1.Permission
+	(*RevokeAPIToken)(nil),    // 142: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 143: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 144: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 145: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 146: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 147: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 148: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 149: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 150: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 151: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 152: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 153: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 154: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 155: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 156: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 157: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 158: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 159: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 160: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 161: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 162: baton.wire.v1.Migration
+	(*Job)(nil),               // 163: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 164: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 165: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 166: baton.wire.v1.Revocation
+	(*Row)(nil),               // 167: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 168: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 169: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 170: baton.wire.v1.SnapshotEnd
+	(*SlotRange)(nil),         // 171: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 172: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 173: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 174: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 175: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 176: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 177: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 178: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 179: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 180: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 181: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 182: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 183: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 184: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 185: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 186: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 187: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 188: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 189: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 190: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 191: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 192: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 193: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 194: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 195: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 196: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 197: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 198: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 199: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 200: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 201: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 202: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 203: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 204: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 205: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 206: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 207: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 208: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 209: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 210: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 211: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 212: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 213: baton.wire.v1.Code
+	(*Login)(nil),             // 214: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 215: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 216: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -19858,312 +19762,310 @@ var file_wire_log_proto_depIdxs = []int32{
 	102, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	111, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
 	115, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	148, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	146, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	147, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	145, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
 	116, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	144, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	145, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	143, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	144, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	85,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
 	92,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
 	118, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	143, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	172, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	192, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	193, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	194, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	195, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	196, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	197, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	198, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	199, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	200, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	201, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	202, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	203, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	204, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	205, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	206, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	207, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	209, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	210, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	75,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	86,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	189, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	188, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	87,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	88,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	70,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	71,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	72,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	74,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	140, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	211, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	212, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	69,  // 78: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
-	215, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 80: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	162, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	163, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	15,  // 83: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
-	16,  // 84: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	164, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	105, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	184, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 88: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 89: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	215, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 91: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	191, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 93: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 94: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 95: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 96: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 97: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	216, // 98: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 99: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 100: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 101: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 102: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	55,  // 103: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 104: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 105: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	215, // 106: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 107: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	42,  // 108: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	43,  // 109: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	44,  // 110: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	45,  // 111: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	46,  // 112: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 113: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 114: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	53,  // 115: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	47,  // 116: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	50,  // 117: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 118: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	41,  // 119: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
-	18,  // 120: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 121: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	55,  // 122: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	51,  // 123: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	215, // 124: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	215, // 125: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	48,  // 126: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	49,  // 127: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 128: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	51,  // 129: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	56,  // 130: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	54,  // 131: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	51,  // 132: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	56,  // 133: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	54,  // 134: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 135: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	51,  // 136: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 137: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	59,  // 138: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	57,  // 139: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
-	38,  // 140: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	58,  // 141: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	217, // 142: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	38,  // 143: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	51,  // 144: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 145: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	55,  // 146: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 147: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	58,  // 148: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	63,  // 149: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	62,  // 150: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
-	31,  // 151: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
-	59,  // 152: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.KeptFailure
-	55,  // 153: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	61,  // 154: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
-	18,  // 155: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 156: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 157: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	73,  // 158: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 159: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	53,  // 160: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 161: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	41,  // 162: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	167, // 163: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 164: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 165: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	94,  // 166: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 167: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
-	18,  // 168: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 169: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 170: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	80,  // 171: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	82,  // 172: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 173: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	94,  // 174: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 175: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 176: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 177: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 178: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 179: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 180: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 181: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	94,  // 182: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 183: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	93,  // 184: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 185: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 186: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	93,  // 187: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 188: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	215, // 189: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	119, // 190: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	103, // 191: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 192: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	215, // 193: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	104, // 194: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	104, // 195: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	108, // 196: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	110, // 197: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	105, // 198: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	113, // 199: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	113, // 200: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	114, // 201: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	112, // 202: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	112, // 203: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
-	9,   // 204: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	218, // 205: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	113, // 206: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	117, // 207: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	119, // 208: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	121, // 209: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	122, // 210: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	123, // 211: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	125, // 212: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	126, // 213: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	124, // 214: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	119, // 215: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	129, // 216: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	135, // 217: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	135, // 218: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	130, // 219: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	131, // 220: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	132, // 221: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	132, // 222: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	130, // 223: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	135, // 224: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	135, // 225: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	129, // 226: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	133, // 227: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	137, // 228: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	138, // 229: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	139, // 230: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	120, // 231: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	141, // 232: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	98,  // 233: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	142, // 234: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
-	18,  // 235: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	214, // 236: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 237: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	155, // 238: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	152, // 239: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	113, // 240: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	113, // 241: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	150, // 242: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	112, // 243: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	151, // 244: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	154, // 245: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 246: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 247: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 248: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 249: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	158, // 250: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 251: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 252: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	157, // 253: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 254: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	159, // 255: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	160, // 256: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	161, // 257: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	52,  // 258: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	49,  // 259: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 260: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	41,  // 261: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 262: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 263: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 264: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 265: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 266: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	80,  // 267: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 268: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 269: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	93,  // 270: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 271: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	215, // 272: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	165, // 273: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	94,  // 274: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 275: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	215, // 276: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	170, // 277: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	168, // 278: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	114, // 279: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	109, // 280: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	107, // 281: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	106, // 282: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	171, // 283: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 284: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	175, // 285: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	173, // 286: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	174, // 287: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	174, // 288: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	176, // 289: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	173, // 290: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	182, // 291: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	156, // 292: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	178, // 293: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	155, // 294: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	117, // 295: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	120, // 296: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	113, // 297: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	113, // 298: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	114, // 299: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	112, // 300: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	124, // 301: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	167, // 302: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	177, // 303: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	202, // 304: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	181, // 305: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	183, // 306: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	184, // 307: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	215, // 308: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	47,  // 309: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	47,  // 310: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	167, // 311: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 312: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	168, // 313: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	168, // 314: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	174, // 315: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	174, // 316: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 317: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	177, // 318: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	179, // 319: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	174, // 320: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	174, // 321: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	174, // 322: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	190, // 323: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	185, // 324: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	186, // 325: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	168, // 326: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	167, // 327: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	187, // 328: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	174, // 329: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	174, // 330: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	174, // 331: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	47,  // 332: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	184, // 333: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	177, // 334: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	182, // 335: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	208, // 336: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	177, // 337: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	338, // [338:338] is the sub-list for method output_type
-	338, // [338:338] is the sub-list for method input_type
-	338, // [338:338] is the sub-list for extension type_name
-	338, // [338:338] is the sub-list for extension extendee
-	0,   // [0:338] is the sub-list for field type_name
+	142, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	190, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	191, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	192, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	193, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	194, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	195, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	196, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	197, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	198, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	199, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	200, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	201, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	202, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	203, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	204, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	205, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	207, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	208, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	75,  // 64: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	86,  // 65: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	187, // 66: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	186, // 67: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	87,  // 68: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	88,  // 69: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	70,  // 70: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	71,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	72,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	74,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	140, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	209, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	210, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	69,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
+	213, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	161, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	162, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
+	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	163, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	105, // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	182, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	213, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	189, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	214, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 101: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	55,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	213, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	42,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	43,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	44,  // 109: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	45,  // 110: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	46,  // 111: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 112: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 113: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	53,  // 114: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	47,  // 115: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	50,  // 116: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 117: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	41,  // 118: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
+	18,  // 119: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 120: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	55,  // 121: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	51,  // 122: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	213, // 123: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	213, // 124: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	48,  // 125: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	49,  // 126: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 127: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	51,  // 128: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	56,  // 129: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	54,  // 130: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	51,  // 131: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	56,  // 132: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	54,  // 133: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 134: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	51,  // 135: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 136: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	59,  // 137: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	57,  // 138: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	38,  // 139: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	58,  // 140: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	215, // 141: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	38,  // 142: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	51,  // 143: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 144: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	55,  // 145: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 146: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	58,  // 147: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	63,  // 148: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	62,  // 149: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
+	31,  // 150: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
+	59,  // 151: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.KeptFailure
+	55,  // 152: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	61,  // 153: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
+	18,  // 154: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 155: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 156: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	73,  // 157: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 158: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	53,  // 159: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 160: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	41,  // 161: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	166, // 162: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 163: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 164: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	94,  // 165: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 166: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
+	18,  // 167: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 168: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 169: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	80,  // 170: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	82,  // 171: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 172: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	94,  // 173: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 174: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 175: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 176: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 177: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 178: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 179: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 180: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	94,  // 181: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 182: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	93,  // 183: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 184: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 185: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	93,  // 186: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 187: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	213, // 188: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	119, // 189: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	103, // 190: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 191: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	213, // 192: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	104, // 193: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	104, // 194: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	108, // 195: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	110, // 196: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	105, // 197: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	113, // 198: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	113, // 199: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	114, // 200: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	112, // 201: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	112, // 202: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
+	9,   // 203: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	216, // 204: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	113, // 205: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	117, // 206: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	119, // 207: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	121, // 208: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	122, // 209: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	123, // 210: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	125, // 211: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	126, // 212: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	124, // 213: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	119, // 214: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	129, // 215: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	135, // 216: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	135, // 217: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	130, // 218: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	131, // 219: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	132, // 220: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	132, // 221: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	130, // 222: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	135, // 223: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	135, // 224: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	129, // 225: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	133, // 226: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	137, // 227: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	138, // 228: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	139, // 229: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	120, // 230: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	141, // 231: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	98,  // 232: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 233: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	212, // 234: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 235: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	154, // 236: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	151, // 237: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	113, // 238: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	113, // 239: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	149, // 240: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	112, // 241: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	150, // 242: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	153, // 243: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 244: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 245: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 246: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 247: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	157, // 248: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 249: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 250: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	156, // 251: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 252: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	158, // 253: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	159, // 254: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	160, // 255: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	52,  // 256: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	49,  // 257: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 258: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	41,  // 259: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 260: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 261: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 262: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 263: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 264: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	80,  // 265: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 266: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 267: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	93,  // 268: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 269: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	213, // 270: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	164, // 271: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	94,  // 272: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 273: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	213, // 274: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	169, // 275: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	167, // 276: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	114, // 277: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	109, // 278: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	107, // 279: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	106, // 280: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	170, // 281: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 282: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	173, // 283: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	171, // 284: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	172, // 285: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	172, // 286: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	174, // 287: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	171, // 288: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	180, // 289: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	155, // 290: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	176, // 291: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	154, // 292: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	117, // 293: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	120, // 294: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	113, // 295: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	113, // 296: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	114, // 297: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	112, // 298: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	124, // 299: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	166, // 300: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	175, // 301: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	200, // 302: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	179, // 303: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	181, // 304: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	182, // 305: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	213, // 306: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	47,  // 307: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	47,  // 308: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	166, // 309: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 310: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	167, // 311: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	167, // 312: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	172, // 313: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 314: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 315: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	175, // 316: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	177, // 317: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	172, // 318: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 319: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 320: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	188, // 321: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	183, // 322: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	184, // 323: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	167, // 324: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	166, // 325: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	185, // 326: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	172, // 327: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 328: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	172, // 329: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	47,  // 330: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	182, // 331: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	175, // 332: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	180, // 333: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	206, // 334: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	175, // 335: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	336, // [336:336] is the sub-list for method output_type
+	336, // [336:336] is the sub-list for method input_type
+	336, // [336:336] is the sub-list for extension type_name
+	336, // [336:336] is the sub-list for extension extendee
+	0,   // [0:336] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -20219,7 +20121,6 @@ func file_wire_log_proto_init() {
 		(*Command_SyncTime)(nil),
 		(*Command_CreateApiToken)(nil),
 		(*Command_RevokeApiToken)(nil),
-		(*Command_LevelProbe)(nil),
 		(*Command_AddCell)(nil),
 		(*Command_SetCellState)(nil),
 		(*Command_PauseHandoffs)(nil),
@@ -20276,7 +20177,7 @@ func file_wire_log_proto_init() {
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[156].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[155].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -20291,7 +20192,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   202,
+			NumMessages:   200,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4933,7 +4933,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\tLoginResp\x123\n" +
 	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12*\n" +
 	"\x05login\x18\x02 \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12\x15\n" +
-	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"\xb7\x03\n" +
+	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"\xa5\x03\n" +
 	"\x0fConnectionState\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -4948,11 +4948,11 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\bhas_live\x18\n" +
 	" \x01(\bR\ahasLive\x12;\n" +
 	"\vconnections\x18\x0f \x03(\v2\x19.baton.wire.v1.ConnectionR\vconnections\x121\n" +
-	"\x05batch\x18P \x03(\v2\x1b.baton.wire.v1.BatchedStateR\x05batchJ\x04\b\v\x10\fJ\x04\b\f\x10\rJ\x04\b\x10\x10\x11\"v\n" +
+	"\x05batch\x18P \x03(\v2\x1b.baton.wire.v1.BatchedStateR\x05batch\"p\n" +
 	"\fBatchedState\x121\n" +
 	"\x05pivot\x18\x01 \x01(\v2\x1b.baton.wire.v1.BatchedPivotR\x05pivot\x12\x12\n" +
 	"\x04live\x18\x02 \x01(\fR\x04live\x12\x19\n" +
-	"\bhas_live\x18\x03 \x01(\bR\ahasLiveJ\x04\b\x04\x10\x05\"\xd0\x01\n" +
+	"\bhas_live\x18\x03 \x01(\bR\ahasLive\"\xd0\x01\n" +
 	"\n" +
 	"Connection\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\fR\x06client\x12\x1a\n" +

@@ -6,9 +6,6 @@ import (
 	"unicode/utf8"
 )
 
-// StreamLevel is the feature level from which sessions have streams.
-const StreamLevel = 3
-
 // StreamOpenPrefix, followed by a stream's name, is the method that a client calls to open a stream. The payload is the
 // argument of the open hook, and the reply is the stream's id.
 const StreamOpenPrefix = "baton.stream.open/"

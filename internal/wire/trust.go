@@ -9,8 +9,7 @@ import (
 // CredentialsMax bounds the credentials on record. A machine has two, its node's and its operator's.
 const CredentialsMax = 512
 
-// UnknownMaker stands for the maker of something that appeared without a request, or before makers were recorded. It is
-// the id of no credential.
+// UnknownMaker stands for the maker of something that appeared without a request. It is the id of no credential.
 const UnknownMaker = "unknown"
 
 // Fingerprint returns the SHA-256 of a certificate's DER, in hex.

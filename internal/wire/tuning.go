@@ -7,9 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TuningLevel is the feature level from which a cluster has a Tuning.
-const TuningLevel = 3
-
 // The bounds of a Tuning. The store applies them, so a change needs a feature level.
 const (
 	targetVotersMax     = 15

@@ -47,13 +47,12 @@ func (s *session) awaitsHandler(t *wire.Timer) bool {
 	return true
 }
 
-// isDeploying reports whether the nodes have different versions, or may still go back to a release that cannot hold
-// tasks. No work fails for a missing handler meanwhile, however long the deploy takes.
+// isDeploying reports whether the nodes have different versions. No work fails for a missing handler meanwhile,
+// however long the deploy takes.
 func (w *Worker) isDeploying() (is bool) {
 	w.cfg.View(func(st *store.Reader) {
 		own := st.Worker(w.cfg.ID).GetVersion()
-		is = st.FeatureLevel() < wire.StepsLevel ||
-			slices.ContainsFunc(st.Workers(), func(other *wire.WorkerRow) bool { return other.GetVersion() != own })
+		is = slices.ContainsFunc(st.Workers(), func(other *wire.WorkerRow) bool { return other.GetVersion() != own })
 	})
 	return is
 }

@@ -15,8 +15,7 @@ import (
 // member, whatever crashes. An earlier commit marks the hook as pending, so that all runs of the hook have one cause.
 // A session with members is activated by every new owner, and does not expire before their leave hooks have run.
 //
-// A join hook that fails refuses its member; see join.go. Release 0.3 has kept such a member in the record as joining, without
-// a cause. That record counts as absent.
+// A join hook that fails refuses its member; see join.go.
 //
 // An app's hooks are known only while it is connected. While it is away the record stays as it is, and when it returns, or a
 // deploy adds or drops the hooks, the owner compares again.
@@ -203,8 +202,6 @@ func (p *presence) markPendingHooks(recorded *committed, attached []handler.Memb
 	for _, e := range recorded.members {
 		switch m := handler.MemberOf(e); {
 		case e.Cause != 0:
-		case e.Joining:
-			changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID}, Delete: true})
 		case slices.Contains(attached, m) || p.missing[m] != 0 || p.callers[m] != 0:
 		case recorded.hasOpenStream(m):
 			p.isHeldByStream = true

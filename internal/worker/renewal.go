@@ -44,9 +44,7 @@ func (r *renewals) noteUse(sum store.Summary) time.Duration {
 	if spare > 0 {
 		return spare
 	}
-	if r.w.featureLevel() >= wire.LifecycleLevel {
-		r.propose(sum)
-	}
+	r.propose(sum)
 	return pause
 }
 

@@ -18,14 +18,9 @@ import (
 // Only the creation of a session that has no data, and an upgrade that asks for it, shorten a TTL. Each other Write raises
 // the TTL to the type's, so that a deploy deletes nothing.
 
-func (w *Worker) featureLevel() (level uint32) {
-	w.cfg.View(func(st *store.Reader) { level = st.FeatureLevel() })
-	return level
-}
-
 // applyType implements locate.Config.ApplyType.
 func (w *Worker) applyType(o *wire.OpenSession) error {
-	opening, err := w.app.PlanOpening(o.GetSession())
+	opening := w.app.PlanOpening(o.GetSession())
 	if opening.IsNew && !w.canCreate(o.GetSession()) && w.isTypeAway(o.GetSession()) {
 		return wire.Errorf(
 			wire.Code_NO_APP,
@@ -38,7 +33,7 @@ func (w *Worker) applyType(o *wire.OpenSession) error {
 		o.Disposable = false
 	}
 	o.IsNew = opening.IsNew
-	return err
+	return nil
 }
 
 // isTypeAway reports whether a session does not exist, and its type is that of an app which no worker of the cell has at
@@ -76,7 +71,7 @@ func (s *session) rules() typeRules {
 // longerTTL returns the TTL of the session's type in microseconds if the next Write must raise the session's TTL to it,
 // and otherwise 0. s.mu is held.
 func (s *session) longerTTL() uint64 {
-	if ttlUS := s.rules().ttlUS; ttlUS > s.act.ttlUS && s.w.featureLevel() >= wire.LifecycleLevel {
+	if ttlUS := s.rules().ttlUS; ttlUS > s.act.ttlUS {
 		return ttlUS
 	}
 	return 0

@@ -63,10 +63,7 @@ func (w *Worker) runStreamHook(tx *handler.Tx, r *request, payload []byte) ([]by
 
 // openStream adds a stream's record, runs its open hook, and returns its id.
 func (w *Worker) openStream(tx *handler.Tx, call handler.Call, s handler.NewStream) ([]byte, error) {
-	switch level := w.featureLevel(); {
-	case level < wire.StreamLevel:
-		return nil, wire.ErrNeedsLevel("a stream", wire.StreamLevel, level)
-	case !topic.IsName(s.Name) || s.InApp && !w.app.Hooks().Apps:
+	if !topic.IsName(s.Name) || s.InApp && !w.app.Hooks().Apps {
 		return nil, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream %q", s.Name)
 	}
 	info, givesWay, err := tx.BeginStream(s)

@@ -32,10 +32,6 @@ func serveStream(m *testApp, onMessage func(*handler.Tx) error) {
 	}
 }
 
-func (w *world) allowStreams() {
-	w.must(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: wire.StreamLevel}}})
-}
-
 // newStreamWorld returns a world whose client has the stream with the returned id in the shared session "s".
 func newStreamWorld(t *testing.T) (*alarmWorld, *client, string) {
 	w := &alarmWorld{world: newWorldWith(t, func(m *testApp) {
@@ -49,8 +45,6 @@ func newStreamWorld(t *testing.T) (*alarmWorld, *client, string) {
 		})
 	}, "a", "b")}
 	c := w.open("a", "s", true)
-	c.resolvedAs(c.write(wire.StreamOpenPrefix+"talk", ""), wire.Code_UPGRADE_NOT_FINAL)
-	w.allowStreams()
 	return w, c, c.openStream()
 }
 

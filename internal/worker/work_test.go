@@ -141,7 +141,6 @@ func (w *workWorld) sendWorkFromClient() {
 func (w *workWorld) sendWorkOnStream() {
 	w.attach()
 	if w.stream == "" {
-		w.allowStreams()
 		w.stream = w.client.openStream()
 	}
 	w.client.say(w.stream, 1, 0, 0)

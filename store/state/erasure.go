@@ -173,17 +173,11 @@ func (tx *Tx) EraseNodeReplies(from table.Key) (next table.Key) {
 
 func (tx *Tx) eraseOldReplies(s *Session, w *Window) {
 	for _, p := range slices.Collect(repliesOf(tx, s, w.Client)) {
-		before := p.Size()
-		switch {
-		case !hasContent(p.Payload, p.Message):
-			continue
-		case p.MadeUS == 0: // stored before the cluster reached feature level 2, so its age is unknown
-			p.MadeUS = tx.EntryTimeUS()
-		case p.MadeUS+RecordLifeUS <= tx.EntryTimeUS():
-			p.Code, p.Message, p.Payload = wire.Code_REPLY_GONE, "", nil
-		default:
+		if !hasContent(p.Payload, p.Message) || p.MadeUS+RecordLifeUS > tx.EntryTimeUS() {
 			continue
 		}
+		before := p.Size()
+		p.Code, p.Message, p.Payload = wire.Code_REPLY_GONE, "", nil
 		replies.In(&s.Rows).Put(tx, p)
 		w.Replies = w.Replies.Minus(before).Plus(p.Size())
 	}

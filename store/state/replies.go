@@ -141,7 +141,7 @@ type Reply struct {
 	Message string
 	Payload []byte
 	Digest  uint64
-	// MadeUS is the time of entries of a reply to a node. It is 0 for a client, and in a row from before feature level 2.
+	// MadeUS is the time of entries of a reply to a node. It is 0 for a client.
 	MadeUS uint64
 }
 

@@ -23,7 +23,7 @@ type scope struct {
 	deaths               uint8 // of directors
 	ticks, closes, fails uint8 // log time that passes all deadlines; sessions closed; calls of directors that fail at once
 	alarms               uint8 // 1: each write sets the session's alarm
-	inherits             uint8 // 1: a failover keeps the attachments, as from feature level 2; or hasInherited
+	inherits             uint8 // 1: a failover keeps the attachments; or hasInherited
 	batches              uint8 // 1: each move is a batch
 	// without are rules that are taken out, to see that the search misses them.
 	without string

@@ -124,7 +124,7 @@ var clusterMutants = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestArchiveIsKept",
 		Edits: []Edit{
-			{"internal/leader/archiver/inspector.go", "findsLoss && !in.missesFiles", "findsLoss"},
+			{"internal/leader/archiver/inspector.go", "(hasNewLoss || lacksBase) && !in.missesFiles", "hasNewLoss || lacksBase"},
 		},
 	},
 	{

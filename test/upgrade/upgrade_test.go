@@ -1,12 +1,11 @@
-// Package upgrade_test rolls a live cluster between a release and this build, which has a higher feature level.
+// Package upgrade_test rolls a live cluster between this build and a test build with one more feature level. It also
+// checks that this build and an unsupported release refuse each other.
 package upgrade_test
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -14,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,14 +25,15 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
 	root     = "../.."
 	sessions = 12
-	// releaseVersion is the last release with a lower feature level. The programs in testdata use its API.
-	releaseVersion = "0.3.0"
+	// refusedRelease is the last release whose feature level is below wire.OldestLevel.
+	refusedRelease = "0.4.0"
 	// hangLimit bounds each part of the test after the builds.
 	hangLimit = 5 * time.Minute
 	// finalizeTime is about as long as a finalization takes.
@@ -48,49 +49,59 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// releaseCommit returns the commit in BATON_RELEASE, or that of releaseVersion in the file RELEASE.
-func releaseCommit(t *testing.T) string {
+// buildProgram builds the program of a source tree, and returns its path.
+func buildProgram(t *testing.T, tree string, flags ...string) string {
+	if os.Getenv("BATON_UPGRADE") == "" {
+		t.Skip("builds several programs: make test-upgrade")
+	}
+	program := filepath.Join(t.TempDir(), "baton")
+	run(t, tree, slices.Concat([]string{"go", "build", "-trimpath", "-o", program}, flags, []string{"./cmd/baton"})...)
+	return program
+}
+
+// buildNextLevel builds this tree with one more feature level. That build treats SetLimits.tuning as a field of the new level.
+func buildNextLevel(t *testing.T) string {
+	source, err := filepath.Abs(filepath.Join(root, "internal/wire/level.go"))
+	rig.Must(t, err)
+	text, err := os.ReadFile(source)
+	rig.Must(t, err)
+	declaration := fmt.Sprint("FeatureLevel = ", wire.FeatureLevel)
+	before, after, found := strings.Cut(string(text), declaration)
+	if !found {
+		t.Fatalf("%s lacks %q", source, declaration)
+	}
+	const newField = `func init() { fieldLevels["baton.wire.v1.SetLimits.tuning"] = FeatureLevel }`
+	dir := t.TempDir()
+	edited, overlay := filepath.Join(dir, "level.go"), filepath.Join(dir, "overlay.json")
+	rig.Must(t, os.WriteFile(edited, []byte(before+declaration+" + 1"+after+newField), 0o600))
+	replacements, err := json.Marshal(map[string]map[string]string{"Replace": {source: edited}})
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(overlay, replacements, 0o600))
+	return buildProgram(t, root, "-overlay", overlay)
+}
+
+// buildRelease builds the commit that the file RELEASE lists for a version.
+func buildRelease(t *testing.T, version string) string {
 	text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
 	rig.Must(t, err)
-	var commit string
-	for line := range strings.Lines(string(text)) {
-		if words := strings.Fields(line); len(words) == 2 && words[0] == releaseVersion {
-			commit = words[1]
-		}
+	_, rest, found := strings.Cut(string(text), "\n"+version+" ")
+	if !found {
+		t.Fatalf("RELEASE lacks the version %s", version)
 	}
-	return cmp.Or(os.Getenv("BATON_RELEASE"), commit)
-}
-
-// buildBoth builds the release, and this tree. src is the release's tree, with the clients of testdata.
-func buildBoth(t *testing.T) (release, next, src string) {
-	release, next, src = buildNodes(t)
-	rig.Must(t, os.CopyFS(filepath.Join(src, "clients"), os.DirFS("testdata")))
-	rig.Must(t, os.Rename(filepath.Join(src, "clients", "client.go"), filepath.Join(src, "cmd", "client.go")))
-	run(t, src, "go", "build", "-trimpath", "-o", "client", "cmd/client.go")
-	return release, next, src
-}
-
-// buildNodes builds the node of the release, and that of this tree. src is the release's tree.
-func buildNodes(t *testing.T) (release, next, src string) {
-	dir := t.TempDir()
-	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
-	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), releaseCommit(t))
-	run(t, dir, "tar", "xf", "src.tar")
-	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/baton")
-	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/baton")
-	return release, next, src
+	commit, _, _ := strings.Cut(rest, "\n")
+	tree := t.TempDir()
+	run(t, root, "git", "archive", "-o", filepath.Join(tree, "source.tar"), commit)
+	run(t, tree, "tar", "xf", "source.tar")
+	return buildProgram(t, tree)
 }
 
 // cluster is nodes whose program is a link, so that each start can use another build.
 type cluster struct {
 	*localcluster.Cluster
-	t        *testing.T
-	ctx      context.Context
-	link     string
-	counters int64 // sessions that count increments
-	acked    atomic.Int64
-	clients  []*clientProcess
-	token    string // of the HTTP API
+	t     *testing.T
+	ctx   context.Context
+	link  string
+	acked [sessions]atomic.Int64 // the calls of each session that have returned
 }
 
 func (c *cluster) use(build string) {
@@ -98,22 +109,14 @@ func (c *cluster) use(build string) {
 	rig.Must(c.t, os.Symlink(build, c.link))
 }
 
-// restart restarts nodes with a build, one after the other.
-func (c *cluster) restart(build string, nodes ...*localcluster.Node) {
+// roll restarts nodes with a build, one after the other, and lets the load make some calls after each.
+func (c *cluster) roll(build string, nodes ...*localcluster.Node) {
 	c.t.Helper()
 	c.use(build)
 	for _, n := range nodes {
 		rig.Must(c.t, n.Process.Terminate(time.Minute))
 		rig.Must(c.t, c.StartNode(n))
 		rig.Must(c.t, c.WaitHealthy(c.ctx, time.Minute))
-	}
-}
-
-// roll is restart, but lets each node serve some calls of the load.
-func (c *cluster) roll(build string, nodes ...*localcluster.Node) {
-	c.t.Helper()
-	for _, n := range nodes {
-		c.restart(build, n)
 		c.awaitCalls()
 	}
 }
@@ -156,52 +159,22 @@ func (c *cluster) finalizeThroughCrash() {
 // awaitCalls waits until each client has made some more calls.
 func (c *cluster) awaitCalls() {
 	c.t.Helper()
-	before := c.acked.Load()
-	for _, p := range c.clients {
-		before := p.rounds.Load()
-		c.await("calls of the client processes", func() bool { return p.rounds.Load() > before+3 })
-	}
-	c.await("calls", func() bool { return c.acked.Load() >= before+10*c.counters })
-}
-
-// checkNewFeatures sets the backup policy through each node. From feature level 3 on, the policy records who has set it. Until
-// then the release must be able to apply the change, and to read the state.
-func (c *cluster) checkNewFeatures() {
-	c.t.Helper()
-	for _, n := range c.Nodes {
-		a, err := admin.Dial(c.ctx, admin.Config{Addrs: []string{n.Mgmt}, PKI: c.PKI})
-		rig.Must(c.t, err)
-		_, err = a.SetBackupPolicy(c.ctx, admin.BackupPolicyChange{Target: new(filepath.Join(c.Dir, "backups"))})
-		rig.Must(c.t, errors.Join(err, a.Close()))
+	for i := range c.acked {
+		before := c.acked[i].Load()
+		c.await("calls", func() bool { return c.acked[i].Load() > before+3 })
 	}
 }
 
-// checkQuotasAreAdvised checks that the upgrade has set no quota for users, and that the status advises one.
-func (c *cluster) checkQuotasAreAdvised() {
+// tryNewFeature uses the field that the build of buildNextLevel treats as new, and checks the outcome.
+func (c *cluster) tryNewFeature(want wire.Code) {
 	c.t.Helper()
-	st, err := c.Status(c.ctx)
-	if err != nil || st.AdvisedQuota.Sessions == 0 || st.AdvisedQuota.Bytes == 0 {
-		c.t.Fatalf("the status advises %+v: %v", st.AdvisedQuota, err)
+	err := c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
+		_, err := a.SetLimits(ctx, admin.LimitsChange{Tuning: admin.Tuning{UserRate: -1}})
+		return err
+	})
+	if wire.CodeOf(err) != want {
+		c.t.Fatalf("a feature of the next level: %v, want %v", err, want)
 	}
-}
-
-// balance gives the cell b its share, and checks that sessions of each kind of client have moved there.
-func (c *cluster) balance(prefixes ...string) {
-	c.t.Helper()
-	run(c.t, ".", c.link, "cells", "balance", "--pki", c.PKI, "--addr", strings.Join(c.MgmtAddrs(), ","))
-	rig.Must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
-		for _, prefix := range prefixes {
-			for i, cell := 0, ""; cell != "b"; i++ {
-				s, err := a.Session(ctx, fmt.Sprint(prefix, i))
-				cell = s.Cell
-				if err != nil {
-					return fmt.Errorf("no session %s* is in the new cell: %w", prefix, err)
-				}
-			}
-		}
-		return nil
-	}))
-	c.awaitCalls()
 }
 
 func (c *cluster) await(what string, ok func() bool) {
@@ -229,12 +202,12 @@ func (c *cluster) verify(level uint32) {
 }
 
 // count increments a session's counter until stop is closed. Each reply must be the next number.
-func (c *cluster) count(s *baton.Session, stop <-chan struct{}) error {
+func (c *cluster) count(s *baton.Session, acked *atomic.Int64, stop <-chan struct{}) error {
 	for want := int64(1); ; want++ {
 		if n, _, err := s.Incr(c.ctx, "n", 1); err != nil || n != want {
 			return fmt.Errorf("call %d of %s returned %d, %v", want, s.ID(), n, err)
 		}
-		c.acked.Add(1)
+		acked.Add(1)
 		select {
 		case <-stop:
 			return nil
@@ -256,10 +229,10 @@ func digestFiles(t *testing.T, dir string) map[string][32]byte {
 	return files
 }
 
-// newCluster prepares three nodes of the release, which end with the test.
-func newCluster(ctx context.Context, t *testing.T, release string) *cluster {
+// newCluster starts three nodes of a build, which end with the test.
+func newCluster(ctx context.Context, t *testing.T, build string) *cluster {
 	c := &cluster{t: t, ctx: ctx, link: filepath.Join(t.TempDir(), "baton")}
-	c.use(release)
+	c.use(build)
 	var err error
 	c.Cluster, err = localcluster.New(c.link, "", 0)
 	rig.Must(t, err)
@@ -270,116 +243,99 @@ func newCluster(ctx context.Context, t *testing.T, release string) *cluster {
 		}
 		c.Close()
 	})
-	c.EnableWeb()
+	rig.Must(t, c.Run(ctx))
 	return c
 }
 
-func TestUpgrade(t *testing.T) {
-	if os.Getenv("BATON_UPGRADE") == "" {
-		t.Skip("builds two programs: make test-upgrade")
+// wantRefusal runs a command of a build, which must fail with the given text.
+func (c *cluster) wantRefusal(text, build string, args ...string) {
+	c.t.Helper()
+	cmd := exec.CommandContext(c.ctx, build, args...)
+	cmd.Env = []string{}
+	cmd.WaitDelay = time.Second
+	out, err := cmd.CombinedOutput()
+	if err == nil || c.ctx.Err() != nil || !strings.Contains(string(out), text) {
+		c.t.Fatalf("%v: got %v, want a refusal with %q: %s", args, err, text, out)
 	}
-	release, next, src := buildBoth(t)
-	t.Run("under load", func(t *testing.T) { upgradeAndGrow(t, release, next, src) })
-	t.Run("apps", func(t *testing.T) { upgradeWithApps(t, release, next, src) })
-	t.Run("tasks", func(t *testing.T) { upgradeWithTasks(t, src) })
-	t.Run("backups", func(t *testing.T) { upgradeWithBackups(t, release, next) })
-	t.Run("exhausted budget", func(t *testing.T) { upgradeWithExhaustedBudget(t, release, next) })
-	t.Run("low disk", func(t *testing.T) { upgradeWithLowDisk(t, release, next) })
 }
 
-func upgradeAndGrow(t *testing.T, release, next, src string) {
+// checkRefusedData checks that a build refuses the directory of n1, and that the cluster's own build still runs on it.
+func (c *cluster) checkRefusedData(text, build string) {
+	c.t.Helper()
+	n := c.Nodes[0]
+	data := filepath.Join(c.Dir, n.Name)
+	rig.Must(c.t, n.Process.Terminate(time.Minute))
+	before := digestFiles(c.t, data)
+	c.wantRefusal(text, build, n.Args...)
+	if !maps.Equal(before, digestFiles(c.t, data)) {
+		c.t.Error("the build has changed a directory that it cannot read")
+	}
+	rig.Must(c.t, c.Run(c.ctx))
+}
+
+// checkRefusedJoin checks that a new node of a build cannot join, and that the cluster keeps its nodes.
+func (c *cluster) checkRefusedJoin(text, build string) {
+	c.t.Helper()
+	rig.Must(c.t, pki.Issue(c.PKI, "joiner", []string{localcluster.Host}))
+	ports, err := localcluster.FindPorts(0)
+	rig.Must(c.t, err)
+	c.wantRefusal(text, build, "start", "--name", "joiner", "--data", c.t.TempDir(), "--pki", c.PKI,
+		"--user-addr", localcluster.HostPort(ports[0].User), "--mgmt-addr", localcluster.HostPort(ports[0].Mgmt),
+		"--join", strings.Join(c.MgmtAddrs(), ","), "--profile", "local", "--auth", "anyone")
+	st, err := c.Status(c.ctx)
+	if err != nil || len(st.Nodes) != localcluster.Size {
+		c.t.Errorf("the cluster has the nodes %+v: %v", st.Nodes, err)
+	}
+}
+
+func TestUpgrade(t *testing.T) {
+	current, next := buildProgram(t, root), buildNextLevel(t)
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	load, ctx := errgroup.WithContext(ctx)
-	c := newCluster(ctx, t, release)
-	rig.Must(t, c.Run(ctx))
-	st, err := c.Status(ctx)
-	rig.Must(t, err)
+	c := newCluster(ctx, t, current)
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
 	rig.Must(t, err)
 	defer client.Close()
 	stop := make(chan struct{})
-	for range sessions {
+	for i := range sessions {
 		s, err := client.Open(ctx, baton.OpenOptions{})
 		rig.Must(t, err)
-		c.counters++
-		load.Go(func() error { return c.count(s, stop) })
+		load.Go(func() error { return c.count(s, &c.acked[i], stop) })
 	}
-	c.startClient(load, nil, append([]string{filepath.Join(src, "client"), c.PKI}, c.UserAddrs(1)...)...)
-	c.startClient(
-		load,
-		nil,
-		append([]string{"node", "--experimental-websocket", filepath.Join(src, "clients", "client.mjs")}, c.WebURLs()...)...)
-	c.awaitCalls()
-	c.token = c.createToken(admin.APITokenRequest{Name: "upgrade", Prefix: "keyed-"})
-	c.incrWithKey(1, false)
-	added, err := c.AddCell("b")
-	rig.Must(t, err)
-	for _, n := range added {
-		n.Args = append(n.Args, "--web")
-	}
-	all := c.Nodes
-	c.Nodes = all[:localcluster.Size] // the second cell starts after the upgrade
 
 	c.roll(next, c.Nodes[:2]...)
 	if err := c.finalize(); wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), "n3") {
 		t.Fatalf("finalizing with an old node: %v", err)
 	}
-	rig.Must(t, os.Mkdir(filepath.Join(c.Dir, "backups"), 0o700))
-	c.checkNewFeatures()
-	c.crash(c.Nodes[0]) // a node of the release applies the failover
+	c.crash(c.Nodes[0]) // both builds apply the failover
 	c.roll(next, c.Nodes[2])
-	c.checkNewFeatures()
-	c.incrWithKey(2, false)
-	c.verify(st.FeatureLevel)
-	backup := filepath.Join(t.TempDir(), "backup")
-	run(t, ".", next, "snapshot", "save", backup, "--pki", c.PKI, "--addr", c.Nodes[0].Mgmt)
-	run(t, ".", release, "snapshot", "inspect", backup)
+	c.tryNewFeature(wire.Code_UPGRADE_NOT_FINAL)
+	c.verify(wire.FeatureLevel)
 
-	c.roll(release, c.Nodes...)
-	c.verify(st.FeatureLevel)
+	c.roll(current, c.Nodes...)
+	c.verify(wire.FeatureLevel)
 
 	c.roll(next, c.Nodes...)
-	c.crash(c.leader())
-	c.verify(st.FeatureLevel)
 	c.finalizeThroughCrash()
-	for _, n := range c.Nodes { // so that heirs get the sessions of all clients
-		c.crash(n)
-	}
-	c.checkNewFeatures()
-	c.checkQuotasAreAdvised()
-	c.incrWithKey(3, false)
-	c.Nodes = all
-	rig.Must(t, c.Run(ctx))
-	c.balance("keyed-", "go-", "js-")
-	for n := 1; n <= 4; n++ {
-		c.incrWithKey(n, n < 4)
-	}
-	c.verify(wire.FeatureLevel)
-
-	c.checkRefusedData(release)
-	c.roll(next, added[0])
-	c.verify(wire.FeatureLevel)
+	c.verify(wire.FeatureLevel + 1)
+	c.tryNewFeature(wire.Code_OK)
+	c.checkRefusedData("a finalized upgrade cannot be undone", current)
+	c.awaitCalls()
 	close(stop)
-	c.stopClients()
 	rig.Must(t, load.Wait())
-	t.Logf("%d calls, none lost or doubled", c.acked.Load())
 }
 
-// checkRefusedData checks that the release refuses the directory of n1, and that the newer build still runs on it.
-func (c *cluster) checkRefusedData(release string) {
-	t, n, data := c.t, c.Nodes[0], filepath.Join(c.Dir, "n1")
-	rig.Must(t, n.Process.Terminate(time.Minute))
-	before := digestFiles(t, data)
-	old := exec.CommandContext(c.ctx, release, n.Args...)
-	old.Env = []string{}
-	out, err := old.CombinedOutput()
-	if err == nil || bytes.Count(out, []byte("\n")) != 1 || !bytes.Contains(out, []byte("feature level")) {
-		t.Errorf("the release on newer data: %v\n%s", err, out)
-	}
-	if !maps.Equal(before, digestFiles(t, data)) {
-		t.Error("the release has changed a directory that it cannot read")
-	}
-	rig.Must(t, c.StartNode(n))
-	rig.Must(t, c.WaitHealthy(c.ctx, time.Minute))
+func TestOldReleaseIsRefused(t *testing.T) {
+	current, old := buildProgram(t, root), buildRelease(t, refusedRelease)
+	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
+	defer cancel()
+	t.Run("its node", func(t *testing.T) {
+		newCluster(ctx, t, current).checkRefusedJoin("node joiner runs a build of feature level", old)
+	})
+	t.Run("its cluster", func(t *testing.T) {
+		c := newCluster(ctx, t, old)
+		c.checkRefusedJoin("too old for this build", current)
+		c.checkRefusedData("too old for this build", current)
+	})
 }

@@ -11,12 +11,6 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// featureLevel returns the cluster's level, as this node knows it.
-func (a *API) featureLevel() (level uint32) {
-	a.cfg.Views.local.View(func(st *store.Reader) { level = st.FeatureLevel() })
-	return level
-}
-
 func errNotCovered(t *wire.APIToken) error {
 	return wire.Errorf(wire.Code_PERMISSION_DENIED, "this token covers only sessions whose ids begin with %q", t.GetPrefix())
 }

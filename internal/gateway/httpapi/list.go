@@ -81,7 +81,7 @@ func restrictToUser(o *listing.Options, user string) error {
 // restrictToToken narrows a list to the prefix of a back end's token, and fails if it lies outside that prefix.
 func (x *exchange) restrictToToken(o *listing.Options, token *wire.APIToken) error {
 	switch {
-	case o.Identity == "" && x.params.Has("identity") && x.api.featureLevel() >= 3: // the SDKs of 0.3 always send it
+	case o.Identity == "" && x.params.Has("identity"):
 		return wire.Errorf(
 			wire.Code_BAD_REQUEST,
 			"the parameter identity is empty: name a user, or leave it out to list the sessions of all",

@@ -66,9 +66,11 @@ func (u *baseUpload) run(ctx context.Context) error {
 		return err
 	}
 	u.cfg.Logger.Info("wrote a base of the backup", "name", file.Name(), "bytes", u.bytes.Load(), "took", u.cfg.Clock.Now()-began)
-	stored := &wire.ArchivedFile{Last: file.Last, UnixUs: file.Time.UnixMicro(), Bytes: uint64(u.bytes.Load())}
-	if v.manifest != nil {
-		stored.EntryTimeUs = opened.entryTimeUS
+	stored := &wire.ArchivedFile{
+		Last:        file.Last,
+		UnixUs:      file.Time.UnixMicro(),
+		Bytes:       uint64(u.bytes.Load()),
+		EntryTimeUs: opened.entryTimeUS,
 	}
 	err = u.cfg.note(ctx, v, &wire.NoteArchive{Kind: &wire.NoteArchive_Base{Base: stored}})
 	if errors.Is(context.Cause(ctx), errPolicyChanged) {

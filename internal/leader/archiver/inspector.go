@@ -37,30 +37,18 @@ func (in *inspector) inspect(ctx context.Context, v view) (pause time.Duration, 
 	var chains []*archive.Chain // not read after an error, because the request may still be running
 	var markErr error
 	if err := in.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) (err error) {
-		if v.manifest != nil {
-			markErr = keepMark(ctx, t, v) // the files of a directory without its mark are lost too
-		}
+		markErr = keepMark(ctx, t, v) // the files of a directory without its mark are lost too
 		chains, err = archive.ListFiles(ctx, t, v.chain.Prefix())
 		return err
 	}); err != nil {
 		return 0, err
 	}
 	chain := append(chains, &archive.Chain{ID: v.chain})[0]
-	if v.manifest == nil {
-		pause, err = in.inspectAtLevel2(ctx, v, chain)
-	} else {
-		pause, err = in.compare(ctx, v, chain)
-	}
+	pause, err = in.compare(ctx, v, chain)
 	if in.missesFiles { // an error would bring the next listing forward
 		return pause, err
 	}
 	return min(pause, inspectEvery(v.policy, len(chain.Segments))), errors.Join(markErr, err)
-}
-
-// awaitsSecondListing reports whether a loss, if one is found, must be confirmed by another listing.
-func (in *inspector) awaitsSecondListing(findsLoss bool) bool {
-	in.missesFiles = findsLoss && !in.missesFiles
-	return in.missesFiles
 }
 
 // compare commits what has changed since the last inspection. It deletes files only once the target has a copy of the
@@ -74,7 +62,8 @@ func (in *inspector) compare(ctx context.Context, v view, chain *archive.Chain) 
 	found := chain.Inspect(expiredUS)
 	hasNewLoss := slices.ContainsFunc(found.Losses, v.manifest.IsNewLoss)
 	lacksBase := found.NeedsBase && !v.progress.NeedsBase() || found.UnprotectedUnixUs != 0 && v.progress.GetUnprotectedUnixUs() == 0
-	if in.awaitsSecondListing(hasNewLoss || lacksBase) {
+	in.missesFiles = (hasNewLoss || lacksBase) && !in.missesFiles
+	if in.missesFiles { // a second listing must confirm the loss
 		return lossRecheck, nil
 	}
 	if hasNewLoss || lacksBase {
@@ -91,40 +80,14 @@ func (in *inspector) compare(ctx context.Context, v view, chain *archive.Chain) 
 		in.missedCopy = v.manifest.GetVersion()
 		return lossRecheck, nil
 	}
-	expired := namesOf(chain.Before(found.Pruned))
+	var expired []string
+	for _, f := range chain.Before(found.Pruned) {
+		expired = append(expired, f.Name())
+	}
 	for _, older := range chain.Copies[:len(chain.Copies)-1] {
 		expired = append(expired, older.Name())
 	}
-	return inspectEveryMax, in.cleanUp(ctx, v, expired)
-}
-
-// inspectAtLevel2 is compare for a cell without a manifest, which knows only its newest base, and goes by the times in
-// the names.
-func (in *inspector) inspectAtLevel2(ctx context.Context, v view, chain *archive.Chain) (pause time.Duration, err error) {
-	findsLoss := !v.progress.NeedsBase() && !chain.Reaches(v.progress.GetBaseIndex(), v.progress.GetIndex())
-	if in.awaitsSecondListing(findsLoss) {
-		return lossRecheck, nil
-	}
-	if findsLoss {
-		return lossRecheck, in.cfg.noteGap(
-			ctx,
-			v,
-			"files are missing at the target: they were deleted, or the nodes do not share the directory",
-		)
-	}
-	kept := chain.BaseAt(archive.TimeOf(v.nowUS - int64(v.policy.GetRetainUs())))
-	return inspectEveryMax, in.cleanUp(ctx, v, namesOf(chain.Before(kept)))
-}
-
-func namesOf(files []archive.File) (names []string) {
-	for _, f := range files {
-		names = append(names, f.Name())
-	}
-	return names
-}
-
-func (in *inspector) cleanUp(ctx context.Context, v view, expired []string) error {
-	return errors.Join(in.remove(ctx, v, expired), in.removePartial(ctx, v))
+	return inspectEveryMax, errors.Join(in.remove(ctx, v, expired), in.removePartial(ctx, v))
 }
 
 // remove stops at the first failure, because the order keeps the chain whole. With a retention for ever it deletes nothing.

@@ -36,8 +36,7 @@ func keepMark(ctx context.Context, t backup.Target, v view) error {
 		return err
 	}
 	// Only the first cell begins to use a directory, and only if neither it nor its original has used that one before.
-	wasUsed := v.progress.GetBaseIndex() != 0 || v.progress.GetInheritsTarget()
-	if usage == archive.Unused && isDirectory(t) && (!v.isFirstCell || wasUsed) {
+	if usage == archive.Unused && isDirectory(t) && (!v.isFirstCell || v.progress.GetInheritsTarget()) {
 		return v.lineage().ErrNoMark(t)
 	}
 	text := fmt.Sprintf("This is the backup of Baton's cluster %s, and of the clusters that are restored from it.\n", v.chain.Cluster)

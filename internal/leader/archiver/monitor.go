@@ -47,7 +47,7 @@ func (m *monitor) run(term context.Context) {
 			continue
 		}
 		m.failingSince.CompareAndSwap(nil, new(m.cfg.Clock.Now()))
-		if v.level >= wire.ManifestLevel && m.failingFor() >= handOverAfter && m.cfg.Clock.Now() >= searchAt {
+		if m.failingFor() >= handOverAfter && m.cfg.Clock.Now() >= searchAt {
 			m.handOver(term)
 			searchAt = m.cfg.Clock.Now() + handOverAfter
 		}

@@ -9,10 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
@@ -64,17 +62,7 @@ func probe(ctx context.Context, t backup.Target, v view, node string) error {
 	if err := checkDirectory(ctx, t, v); err != nil { // before the test file, which an unmarked directory must not get either
 		return err
 	}
-	if err := CheckWritable(ctx, t, v.policy, node); err != nil || v.level >= wire.ManifestLevel {
-		return err
-	}
-	chains, err := archive.ListFiles(ctx, t, v.chain.BasePrefix())
-	if err != nil || v.progress.NeedsBase() {
-		return err
-	}
-	if len(chains) == 0 || !slices.ContainsFunc(chains[0].Bases, func(f archive.File) bool { return f.Last >= v.progress.GetBaseIndex() }) {
-		return fmt.Errorf("the newest base is not in %v: all nodes must share one directory or bucket", t)
-	}
-	return nil
+	return CheckWritable(ctx, t, v.policy, node)
 }
 
 // CheckWritable writes a small file to the target of a policy, and deletes it. The file's name depends on owner.

@@ -170,9 +170,7 @@ func (s *shipper) upload(ctx context.Context, v view, segment *fsm.Segment) erro
 		Time:  archive.TimeOf(s.endTimeUS(v, segment)),
 	}
 	file.Sum, file.HasSum = v.sum, file.Last == v.index || !v.hasCells
-	if v.manifest != nil {
-		file.WrittenBytes = int64(content.Len())
-	}
+	file.WrittenBytes = int64(content.Len())
 	if err := s.store(ctx, v, file.Name(), content.Bytes()); err != nil {
 		return err
 	}
@@ -197,8 +195,5 @@ func (s *shipper) endTimeUS(v view, segment *fsm.Segment) int64 {
 		}
 		break
 	}
-	if v.manifest != nil {
-		return max(unixUS, s.cfg.view().progress.GetUnixUs())
-	}
-	return unixUS
+	return max(unixUS, s.cfg.view().progress.GetUnixUs())
 }

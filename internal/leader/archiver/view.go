@@ -14,7 +14,7 @@ type view struct {
 	// progress is nil if there is nothing to do, and the remaining fields are then not set. A cell that is recovering does
 	// nothing, because its policy is still that of the restored state.
 	progress *wire.ArchiveProgress
-	// manifest is that of the progress. It is nil below wire.ManifestLevel, and until the target is marked.
+	// manifest is that of the progress. It is nil until the target is marked.
 	manifest *wire.ArchiveManifest
 
 	chain       archive.ChainID
@@ -32,7 +32,7 @@ type view struct {
 }
 
 // awaitsManifest reports whether the leader must mark the target and commit a manifest, before it uploads anything.
-func (v view) awaitsManifest() bool { return v.level >= wire.ManifestLevel && v.manifest == nil }
+func (v view) awaitsManifest() bool { return v.manifest == nil }
 
 func (v view) lineage() archive.Lineage { return archive.LineageOf(v.chain.Cluster) }
 

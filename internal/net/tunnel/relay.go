@@ -23,8 +23,7 @@ const (
 // Open opens a tunnel to the node whose management port is at addr (host:port). If that node does not respond, and via is
 // not empty, it tries again through the node whose management port is at via.
 //
-// The tunnel ends with ctx, or when either direction is cancelled. The errors are those of peer.Method.Call; a node of
-// release 0.3 returns UNKNOWN_METHOD.
+// The tunnel ends with ctx, or when either direction is cancelled. The errors are those of peer.Method.Call.
 func Open(ctx context.Context, peers *peer.Peers, addr, via string) (rpcnet.MuxStream, error) {
 	if via == "" {
 		return (&relayEnd{peers: peers, addr: addr}).open(ctx, openTimeout)

@@ -5,10 +5,6 @@ import "time"
 // IdleAfter is how long a worker must have served no session before it renews its lease less often.
 const IdleAfter = 30 * time.Second
 
-// idleLevel is the feature level from which all voters are ready for the longer promises of an idle worker at any time.
-// A voter of release 0.3 refuses them until it has written to its disk, and the lease could lapse meanwhile.
-const idleLevel = 3
-
 // idleness tells whether a worker has been unused for IdleAfter.
 //
 // A short lease shortens the failover of a lost machine, but its renewals cause most of the work of an idle cluster.

@@ -114,7 +114,7 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 	r.view(func(st *store.Reader) {
 		index, voters = st.Voters()
 		t = st.LeaseDuration()
-		if idle && st.FeatureLevel() >= idleLevel {
+		if idle {
 			t = lease.Patience(t)
 		}
 	})

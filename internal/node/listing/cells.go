@@ -8,8 +8,7 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// Request asks a cell for its part of a page. Nodes send it as JSON, also to nodes of release 0.3, which know only the
-// first four fields.
+// Request asks a cell for its part of a page. Nodes send it as JSON.
 type Request struct {
 	Identity, Prefix, After string
 	Limit                   int

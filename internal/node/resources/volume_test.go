@@ -157,7 +157,9 @@ func startTestCell(t *testing.T, voters ...string) *testCell {
 	c.store.SetVoters(1, voters)
 	_, _ = c.propose(
 		t.Context(),
-		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: 2}}},
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: wire.FeatureLevel}},
+		},
 	)
 	for _, id := range voters {
 		res, _ := c.propose(

@@ -2,14 +2,12 @@ package trust
 
 import (
 	"cmp"
-	"context"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 )
 
 // describeBackupPart returns the kind, name and id of a part. A target's name includes its endpoint, because the thief's store
@@ -47,42 +45,4 @@ func (p *plan) decideBackupParts(o *outcome) {
 		}
 		o.items = append(o.items, item)
 	}
-}
-
-// pauseAttemptsMax bounds the attempts of pauseBackupsAtLevel2, each of which can lose against another change of the policy.
-const pauseAttemptsMax = 4
-
-var errPolicyChanges = wire.Errorf(
-	wire.Code_CHANGE_MISMATCH,
-	"the backup policy keeps changing, so the backups are not paused: check `baton settings`",
-)
-
-// pauseBackupsAtLevel2 revokes the parts of the backup policy whose ids are not in kept. Below wire.BackupMakersLevel that takes
-// a command of its own.
-func (r *Registry) pauseBackupsAtLevel2(ctx context.Context, kept []string) error {
-	for range pauseAttemptsMax {
-		var next *wire.BackupPolicy
-		r.cfg.View(func(st *store.Reader) { next = store.PolicyAfterLockOut(st, kept) })
-		if next == nil {
-			return nil
-		}
-		res, err := r.cfg.Propose(
-			ctx,
-			&wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: next}}},
-		)
-		if err == nil {
-			err = r.cfg.CatchUp(ctx)
-		}
-		if err != nil {
-			return wire.Errorf(
-				wire.Code_UNAVAILABLE,
-				"the backups may not be paused: repeat the command, and check `baton settings` (%v)",
-				err,
-			)
-		}
-		if res[0].GetCode() == wire.Code_OK {
-			return nil
-		}
-	}
-	return errPolicyChanges
 }

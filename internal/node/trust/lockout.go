@@ -19,12 +19,8 @@ var errNoChange = errors.New("no change")
 
 // LockOut implements admin.Client.LockOut, except that it removes no node. nodes has the nodes of all cells. It runs on
 // the first cell's leader. The whole change is one command, so a crash leaves nothing to finish.
-//
-// At feature level 2 that command cannot change the backup policy. LockOut then pauses the backups before the command, in case
-// of a crash, and again after it, in case the thief has set the policy in between.
 func (r *Registry) LockOut(ctx context.Context, req admin.LockOutRequest, nodes []admin.NodeStatus) (admin.LockOutResult, error) {
 	out := admin.LockOutResult{Items: []admin.LockOutItem{}}
-	pauseBackups := func() error { return nil }
 	err := r.update(ctx, func(cmd *wire.SetTrust) error {
 		p, generation := r.newPlan(cmd.Trust, nodes)
 		if err := p.resolve(req, r.cfg.Clock.Wall()); err != nil {
@@ -46,21 +42,9 @@ func (r *Registry) LockOut(ctx context.Context, req admin.LockOutRequest, nodes 
 		if err := r.createKeys(cmd, o, generation, CallerOf(ctx)); err != nil {
 			return err
 		}
-		var recordsMakers bool
-		r.cfg.View(func(st *store.Reader) { recordsMakers = store.RecordsBackupMakers(st) })
-		if recordsMakers {
-			cmd.LockOut.KeptBackupParts = &wire.KeptBackupParts{Ids: o.keptBackupParts}
-			return nil
-		}
-		pauseBackups = func() error { return r.pauseBackupsAtLevel2(ctx, o.keptBackupParts) }
-		if err := pauseBackups(); !errors.Is(err, errPolicyChanges) { // a thief who keeps changing the policy must not stop the lock-out
-			return err
-		}
+		cmd.LockOut.KeptBackupParts = o.keptBackupParts
 		return nil
 	})
-	if err == nil {
-		err = pauseBackups()
-	}
 	if err != nil && !errors.Is(err, errNoChange) {
 		return admin.LockOutResult{}, err
 	}

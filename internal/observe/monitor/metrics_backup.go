@@ -33,7 +33,7 @@ func (src *Sources) collectBackups(to sink) {
 	to.gauge(metricBackupUnreachable, float64(len(b.Unreachable)))
 	var paused float64
 	src.View(func(st *store.Reader) {
-		if st.BackupPolicy().Paused() != nil {
+		if st.BackupPolicy().GetPause() != nil {
 			paused = 1
 		}
 	})

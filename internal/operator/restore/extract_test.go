@@ -22,9 +22,9 @@ func apply(t *testing.T, s *store.Store, c *wire.Command) *wire.Result {
 }
 
 // fill makes an empty store that of a cluster whose log began at a time, and whose session "s" has the content of pages.
-func fill(t *testing.T, s *store.Store, level uint32, began time.Time, pages []*wire.RestorePage) {
+func fill(t *testing.T, s *store.Store, began time.Time, pages []*wire.RestorePage) {
 	id := []byte("id")
-	init := &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: level}
+	init := &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: wire.FeatureLevel}
 	apply(t, s, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: init}})
 	apply(t, s, &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: began.UnixMicro()}}})
 	begin := &wire.BeginRestore{Session: "s", Nonce: id, SecretHash: id, TtlUs: wire.TTLNeverUS}
@@ -40,7 +40,7 @@ func fill(t *testing.T, s *store.Store, level uint32, began time.Time, pages []*
 // backUp returns the backup of a cluster as fill makes it.
 func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
 	s := store.New()
-	fill(t, s, wire.OldestLevel, began, pages)
+	fill(t, s, began, pages)
 	var file bytes.Buffer
 	rig.Must(t, fsm.WriteSnapshot(&file, s.Snapshot()))
 	return file.Bytes()

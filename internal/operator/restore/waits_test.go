@@ -31,7 +31,7 @@ func TestWaitOfRestoredClusterKeepsItsTime(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := store.New()
-			fill(t, s, wire.StepsLevel, began, []*wire.RestorePage{{Timers: []*wire.TimerChange{wait}}})
+			fill(t, s, began, []*wire.RestorePage{{Timers: []*wire.TimerChange{wait}}})
 			rig.Must(t, s.RecoverAsNewCluster(store.Recovery{
 				ClusterID: []byte("new"), Index: s.Index() + 1, Voter: "n1", PausesTTLs: c.pauses,
 				Root: make([]byte, wire.WrappedRootBytes), Nonce: []byte("new"),

@@ -18,9 +18,6 @@
 //
 // All waits count rounds and not time, so a process that was paused does not blame the network. The findings are hints:
 // a wrong one costs a fence or an election, which are safe at any time.
-//
-// A server of release 0.3 sends no pings. A leader that needs such a voter for its majority is not sound, so nobody is
-// cut off until enough voters are upgraded.
 package contact
 
 import (

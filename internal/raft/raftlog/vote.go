@@ -28,9 +28,6 @@ type voteState struct {
 	// SnapshotID names that snapshot, and SnapshotSum is its metadataSum.
 	SnapshotID  string `json:"snapshot_id"`
 	SnapshotSum uint64 `json:"snapshot_sum"`
-	// Aligned is always written as true. Only release 0.3 reads it: without it, that release trims the log up to the
-	// snapshot when it starts.
-	Aligned bool `json:"aligned,omitempty"`
 }
 
 // vote implements raft.StableStore. Each write also records how far the log is synced, so a node's periodic write
@@ -80,7 +77,6 @@ func (v *vote) update(change func(*voteState)) error {
 	}
 	next := *v.state.Load()
 	next.Mark = v.synced.Load()
-	next.Aligned = true
 	if change != nil {
 		change(&next)
 	}

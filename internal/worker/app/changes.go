@@ -172,7 +172,7 @@ func (c changes) applyTasks(list []byte) error {
 		Key    string          `json:"key"`
 		Input  json.RawMessage `json:"input"`
 		Cancel bool            `json:"cancel"`
-		// Resolve names its task itself. So a node of release 0.3 refuses the entry, instead of starting the task.
+		// Resolve names its task itself.
 		Resolve *struct {
 			Task  string          `json:"task"`
 			Wait  string          `json:"wait"`

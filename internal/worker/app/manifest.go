@@ -43,7 +43,7 @@ type sessionType struct {
 	OnExpiry  bool                   `json:"on_expiry"`
 
 	StateVersion uint32     `json:"state_version"`
-	TTL          ttlSeconds `json:"ttl_s"` // an app of 0.3 declares none
+	TTL          ttlSeconds `json:"ttl_s"` // 0: a session's opener chooses the TTL
 
 	Authorize     bool `json:"authorize"`
 	AuthorizeOpen bool `json:"authorize_open"`

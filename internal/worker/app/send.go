@@ -1,7 +1,6 @@
 package app
 
 import (
-	"cmp"
 	"encoding/json"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -18,9 +17,8 @@ type outgoing struct {
 
 // newSession holds the options with which a message opens its receiving session, if that session does not exist.
 type newSession struct {
-	TTL      ttlSeconds `json:"ttl_s"` // only an app of 0.3 sends it
-	Shared   bool       `json:"shared"`
-	Identity string     `json:"identity"`
+	Shared   bool   `json:"shared"`
+	Identity string `json:"identity"`
 }
 
 // applyMessages decodes the JSON list of the messages that a handler sends to other sessions, and adds the messages to
@@ -66,6 +64,6 @@ func (n *newSession) options(token *wire.APIToken) *wire.MessageOpen {
 	if n == nil {
 		return nil
 	}
-	ttl := cmp.Or(n.TTL, ttlSeconds(wire.TTLDefault))
-	return &wire.MessageOpen{TtlUs: ttl.microseconds(), Shared: n.Shared, Identity: n.Identity, Token: token.GetName()}
+	ttlUS := uint64(wire.TTLDefault.Microseconds())
+	return &wire.MessageOpen{TtlUs: ttlUS, Shared: n.Shared, Identity: n.Identity, Token: token.GetName()}
 }

@@ -13,21 +13,12 @@ type Guard struct {
 	Application
 	Tasks TaskRunner // nil if the node runs no tasks
 	Log   *slog.Logger
-	// FeatureLevel returns the cluster's level. If it is nil, handlers may use all features.
-	FeatureLevel func() uint32
 	// AwaitsJumpAfterRestore, if it is not nil, reports whether log time has yet to jump over the outage of a restore.
 	AwaitsJumpAfterRestore func() bool
 }
 
 func (g *Guard) awaitsJumpAfterRestore() bool {
 	return g.AwaitsJumpAfterRestore != nil && g.AwaitsJumpAfterRestore()
-}
-
-func (g *Guard) featureLevel() uint32 {
-	if g.FeatureLevel == nil {
-		return wire.FeatureLevel
-	}
-	return g.FeatureLevel()
 }
 
 // RecoverPanic, when deferred, logs a panic of the named handler or hook and stores it in err.

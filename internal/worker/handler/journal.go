@@ -210,12 +210,10 @@ func (tx *Tx) isClosing() bool {
 
 // Resolve gives a wait of a task its value, which is JSON, also before the wait begins. It fails with WAIT_ENDED if the
 // wait has an outcome or the task has ended, so the sender learns whether the task gets the value (W5). It also fails
-// with BAD_KEY, VALUE_TOO_LARGE, ErrJournalFull and UPGRADE_NOT_FINAL.
+// with BAD_KEY, VALUE_TOO_LARGE and ErrJournalFull.
 func (tx *Tx) Resolve(task, taskKey, wait string, value []byte) error {
 	t := tx.Timer(wire.TaskTimer(task, taskKey))
-	switch level := tx.over.guard.featureLevel(); {
-	case level < wire.StepsLevel:
-		return wire.ErrNeedsLevel("a wait", wire.StepsLevel, level)
+	switch {
 	case !IsStepName(wait):
 		return wire.Errorf(wire.Code_BAD_KEY, "the name of a wait has 1 to %d bytes of UTF-8", wire.StepNameBytesMax)
 	case len(value) > wire.ValueBytesMax:

@@ -9,7 +9,7 @@ import (
 
 // SetListing replaces the session's listing when this handler's Write commits, or removes it if there are no tags. The
 // summary is JSON, or empty. A later Expel of this handler removes its user's tag, and an earlier one does not.
-// SetListing fails as wire.Listing.Check does, with UPGRADE_NOT_FINAL, and with BAD_REQUEST if the session has no type.
+// SetListing fails as wire.Listing.Check does, and with BAD_REQUEST if the session has no type.
 func (tx *Tx) SetListing(tags []string, order int64, summary []byte) error {
 	l := &wire.Listing{Tags: slices.Compact(slices.Sorted(slices.Values(tags))), Order: order, Summary: bytes.Clone(summary)}
 	if err := l.Check(); err != nil {
@@ -19,9 +19,6 @@ func (tx *Tx) SetListing(tags []string, order int64, summary []byte) error {
 	defer tx.mu.Unlock()
 	if tx.ended {
 		return errEnded
-	}
-	if level := tx.over.guard.featureLevel(); level < wire.ListingLevel {
-		return wire.ErrNeedsLevel("a listing", wire.ListingLevel, level)
 	}
 	if len(tags) > 0 && wire.TypePrefix(tx.Session()) == "" {
 		return wire.Errorf(

@@ -12,13 +12,13 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler/handlertest"
 )
 
-func beginAtLevel(session string, level uint32) *handler.Tx {
-	guard := &handler.Guard{Application: hooksOnly{}, FeatureLevel: func() uint32 { return level }}
+func beginInSession(session string) *handler.Tx {
+	guard := &handler.Guard{Application: hooksOnly{}}
 	return handler.NewOverlay(guard, new(handlertest.Session), 1).Begin(handler.Request{Fence: handler.Fence{Session: session}})
 }
 
 func TestOnlyALaterExpulsionRemovesATag(t *testing.T) {
-	tx := beginAtLevel("chat:1", wire.ListingLevel)
+	tx := beginInSession("chat:1")
 	tags := []string{"user:eve", "user:bob", "user:ada", "user:bob"}
 	if err := errors.Join(tx.Expel("bob"), tx.Expel("eve"), tx.SetListing(tags, 1, nil), tx.Expel("eve")); err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func TestInvalidListings(t *testing.T) {
 	for i := range wire.TagsMax + 1 {
 		tooMany = append(tooMany, fmt.Sprint(i))
 	}
-	tx, one := beginAtLevel("chat:1", wire.ListingLevel), []string{"open"}
+	tx, one := beginInSession("chat:1"), []string{"open"}
 	for i, c := range []struct {
 		want wire.Code
 		err  error
@@ -43,8 +43,7 @@ func TestInvalidListings(t *testing.T) {
 		{wire.Code_BAD_REQUEST, tx.SetListing(one, 0, []byte("title"))},
 		{wire.Code_BAD_REQUEST, tx.SetListing(one, wire.OrderMax+1, nil)},
 		{wire.Code_BAD_REQUEST, tx.SetListing([]string{""}, 0, nil)},
-		{wire.Code_BAD_REQUEST, beginAtLevel("untyped", wire.ListingLevel).SetListing(one, 0, nil)},
-		{wire.Code_UPGRADE_NOT_FINAL, beginAtLevel("chat:1", wire.ListingLevel-1).SetListing(one, 0, nil)},
+		{wire.Code_BAD_REQUEST, beginInSession("untyped").SetListing(one, 0, nil)},
 	} {
 		if wire.CodeOf(c.err) != c.want {
 			t.Errorf("case %d: %v, want %v", i, c.err, c.want)

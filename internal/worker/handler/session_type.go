@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -16,21 +15,13 @@ type SessionType struct {
 	IsKnown bool
 	// OfApp is set if the type is that of an app. If IsKnown is not set, an app may bring the type later.
 	OfApp bool
-	// TTL is 0 if the type leaves the TTL to the session's opener, as the types of release 0.3 do.
+	// TTL is 0 if the type leaves the TTL to the session's opener.
 	TTL      time.Duration
 	OnCreate bool
 }
 
 // TTLUS returns the TTL in microseconds.
 func (t SessionType) TTLUS() uint64 { return uint64(t.TTL.Microseconds()) }
-
-// CheckLifecycleLevel returns UPGRADE_NOT_FINAL, with the name of a feature, if the cluster is below wire.LifecycleLevel.
-func (g *Guard) CheckLifecycleLevel(feature string) error {
-	if level := g.featureLevel(); level < wire.LifecycleLevel {
-		return wire.ErrNeedsLevel(protoreflect.Name(feature), wire.LifecycleLevel, level)
-	}
-	return nil
-}
 
 // Opening is what a session's type adds to the command that opens the session, whoever asks for that.
 type Opening struct {
@@ -41,32 +32,23 @@ type Opening struct {
 	IsNew bool
 }
 
-// PlanOpening returns the Opening of a session. It fails with UPGRADE_NOT_FINAL if the type has a hook for new sessions,
-// and the cluster could not run it.
-func (g *Guard) PlanOpening(session string) (Opening, error) {
+// PlanOpening returns the Opening of a session.
+func (g *Guard) PlanOpening(session string) Opening {
 	t := g.TypeOf(session)
-	o := Opening{TTLUS: t.TTLUS()}
-	switch {
-	case t.OnCreate:
-		o.IsNew = true
-		return o, g.CheckLifecycleLevel("onCreate")
-	case t.OfApp && !t.IsKnown:
-		o.IsNew = g.CheckLifecycleLevel("onCreate") == nil
-	}
-	return o, nil
+	return Opening{TTLUS: t.TTLUS(), IsNew: t.OnCreate || t.OfApp && !t.IsKnown}
 }
 
 // planMessageOpen returns the options with which a message opens its receiver, or nil if it opens nothing. The sender has
 // asked for the given options, which may be nil.
-func (g *Guard) planMessageOpen(to string, asked *wire.MessageOpen) (*wire.MessageOpen, error) {
+func (g *Guard) planMessageOpen(to string, asked *wire.MessageOpen) *wire.MessageOpen {
 	if asked == nil || wire.IsTypedID(to) {
-		return nil, nil
+		return nil
 	}
-	opening, err := g.PlanOpening(to)
+	opening := g.PlanOpening(to)
 	open := proto.CloneOf(asked)
 	open.TtlUs = cmp.Or(opening.TTLUS, asked.GetTtlUs())
 	open.IsNew = opening.IsNew
-	return open, err
+	return open
 }
 
 // IsNew reports whether the session's type has yet to create the session.
@@ -78,7 +60,7 @@ func (v *View) IsNew() bool {
 }
 
 // ShortenTTL gives the session the TTL of its type, even if its own is longer. It fails with BAD_REQUEST outside the hook
-// that upgrades the state, or if the session's type has no TTL, and with UPGRADE_NOT_FINAL.
+// that upgrades the state, or if the session's type has no TTL.
 func (tx *Tx) ShortenTTL() error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -90,9 +72,6 @@ func (tx *Tx) ShortenTTL() error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "only the migration of a session's state may shorten its TTL")
 	case ttlUS == 0:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the session has no type with a TTL")
-	}
-	if err := tx.over.guard.CheckLifecycleLevel("a shorter TTL"); err != nil {
-		return err
 	}
 	tx.ttlUS = ttlUS
 	return nil

@@ -273,7 +273,7 @@ var ErrTooManyMessages = wire.Errorf(
 
 // SendOpening sends a message to a session when this handler's Write commits. If the receiving session does not exist
 // and the parameter open is not nil, the message opens that session with the options in open, and with the TTL of its
-// type. No message opens a generated id. SendOpening fails like Send, like Guard.PlanOpening, and if the options are invalid.
+// type. No message opens a generated id. SendOpening fails like Send, and if the options are invalid.
 func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageOpen) error {
 	if err := wire.CheckSessionID(to); err != nil {
 		return err
@@ -301,10 +301,7 @@ func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageO
 	if err := tx.over.guard.CheckMessage(to, method, payload); err != nil {
 		return err
 	}
-	open, err := tx.over.guard.planMessageOpen(to, open)
-	if err != nil {
-		return err
-	}
+	open = tx.over.guard.planMessageOpen(to, open)
 	tx.sent += len(payload)
 	message := &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.req.Caller.Traceparent(), Open: open}
 	tx.sends = append(tx.sends, message)

@@ -84,11 +84,6 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-func (c *Config) featureLevel() (level uint32) {
-	c.View(func(st *store.Reader) { level = st.FeatureLevel() })
-	return level
-}
-
 // Stats counts a node's attempts by their outcome.
 type Stats struct {
 	Running                         int

@@ -206,9 +206,6 @@ func (s *Steps) checkRequest(keys []string) error {
 	if len(s.replay.names) > wire.JournalNamesMax {
 		return s.end(handler.ErrJournalFull)
 	}
-	if level := s.reporter.cfg.featureLevel(); level < wire.StepsLevel {
-		return s.end(handler.PermanentError{Err: wire.ErrNeedsLevel("a step", wire.StepsLevel, level)})
-	}
 	return nil
 }
 

@@ -112,7 +112,7 @@ func (s *side) idleWithClients(ctx context.Context) (turn, error) {
 }
 
 // callOverHTTP calls the TypeScript app with idempotency keys, as back ends do that know all nodes. They call a
-// session's owner if the nodes name it. With release 0.3, a third of them reach the owner by chance.
+// session's owner once a node has named it.
 func (s *side) callOverHTTP(ctx context.Context) (turn, error) {
 	// Callers take the nodes in turn, and owners change after every third session.
 	var owners []nodes.Role

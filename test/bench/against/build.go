@@ -93,16 +93,11 @@ func (b *build) checkOut(ctx context.Context) (err error) {
 	if err := os.Mkdir(b.source, 0o700); err != nil {
 		return err
 	}
-	return b.extract(ctx, b.revision)
-}
-
-// extract writes the files of a revision into b.source: those with the given paths, or all.
-func (b *build) extract(ctx context.Context, revision string, paths ...string) error {
 	archive := filepath.Join(b.dir, "source.tar")
-	if _, err := runCommand(ctx, b.root, append([]string{"git", "archive", "-o", archive, revision}, paths...)...); err != nil {
+	if _, err := runCommand(ctx, b.root, "git", "archive", "-o", archive, b.revision); err != nil {
 		return err
 	}
-	_, err := runCommand(ctx, b.source, "tar", "-xf", archive)
+	_, err = runCommand(ctx, b.source, "tar", "-xf", archive)
 	return err
 }
 

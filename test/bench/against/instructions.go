@@ -14,16 +14,6 @@ import (
 	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
-// tapeTest records and replays the entries of an operation. Each revision runs its own version, so that the count has
-// the commands that its workers propose, and the path on which its followers apply them.
-const tapeTest = "batontest/instructions_test.go"
-
-// firstTapeFiles are tapeTest and what it needed when it was added.
-var firstTapeFiles = []string{
-	tapeTest, "batontest/budgets_test.go", "batontest/export_test.go", "batontest/operations_test.go", "batontest/work_test.go",
-	"internal/lab/memlog/log.go",
-}
-
 var (
 	instructionsPattern = regexp.MustCompile(`(?m)^summary: (\d+)`)
 	operationsPattern   = regexp.MustCompile(`operations: (\d+)`)
@@ -59,30 +49,12 @@ func compareInstructions(ctx context.Context, r *harness.Run, builds []*build) e
 	return r.CompareOnce(ctx, "apply", sides...)
 }
 
+// buildTapeTest builds batontest/instructions_test.go, which records and replays the entries of an operation. Each revision
+// runs its own version, so that the count has the commands that its workers propose, and the path on which its followers
+// apply them.
 func (b *build) buildTapeTest(ctx context.Context) error {
-	if _, err := os.Stat(filepath.Join(b.source, tapeTest)); err != nil && b.source != b.root {
-		if err := b.addFirstTapeTest(ctx); err != nil {
-			return err
-		}
-	}
 	_, err := runCommand(ctx, b.source, "go", "test", "-trimpath", "-vet=off", "-c", "-o", filepath.Join(b.dir, "tape.test"), "./batontest")
 	return err
-}
-
-// addFirstTapeTest gives a revision that is older than tapeTest the first version of that file.
-func (b *build) addFirstTapeTest(ctx context.Context) error {
-	commits, err := runCommand(ctx, b.root, "git", "log", "--diff-filter=A", "--reverse", "--format=%H", "--", tapeTest)
-	if err != nil {
-		return err
-	}
-	first, _, _ := strings.Cut(commits, "\n")
-	ownTests, _ := filepath.Glob(filepath.Join(b.source, "batontest/*_test.go"))
-	for _, path := range ownTests {
-		if err := os.Remove(path); err != nil {
-			return err
-		}
-	}
-	return b.extract(ctx, first, firstTapeFiles...)
 }
 
 // countInstructions returns the instructions of one operation: those of a replay, less those of a replay that stops

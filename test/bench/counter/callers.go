@@ -85,7 +85,7 @@ type counter struct {
 }
 
 // Callers call a fixed set of counters, which begin at 0. Like the SDKs' back ends, they call a counter's owner once a
-// response has named it. Other systems and Baton 0.3 name none, so each caller then stays at its endpoint.
+// response has named it. Other systems name none, so each caller then stays at its endpoint.
 type Callers struct {
 	client    *http.Client
 	endpoints []Endpoint

@@ -12,6 +12,6 @@ const source = await (await fetch(`${node}/baton.js`)).text()
 const { connect, Keys } = await import(`data:text/javascript,${encodeURIComponent(source)}`)
 const client = connect({ nodes: [node] })
 const options = { disposable: false, ttlSeconds: 60 }
-const session = client.create ? await client.create({ id, ...options }) : client.session(id)
-await (client.create ? session.join() : session.open(options)) // the client of 0.3 has no create
+const session = await client.create({ id, ...options })
+await session.join()
 for await (const _ of createInterface({ input: process.stdin })) console.log(await new Keys(session).incr('count'))
