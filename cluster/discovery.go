@@ -409,15 +409,19 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
+	req := &wire.PledgeReq{Node: c.cfg.ID, Servers: ids, Level: wire.FeatureLevel}
 	var asked []raft.Server
 	for _, s := range servers {
 		if string(s.ID) == c.cfg.ID {
 			continue
 		}
 		asked = append(asked, s)
-		resp, err := methodBootstrapVote.Call(ctx, c.cfg.Peers, string(s.Address), &wire.PledgeReq{Node: c.cfg.ID, Servers: ids})
+		resp, err := methodBootstrapVote.Call(ctx, c.cfg.Peers, string(s.Address), req)
 		if err == nil && !resp.GetGranted() {
 			err = wire.Errorf(wire.Code_UNAVAILABLE, "node %s has given its bootstrap vote to node %s", s.ID, resp.GetPledged())
+		}
+		if err == nil {
+			err = checkFounder(string(s.ID), resp.GetLevel())
 		}
 		if err != nil {
 			c.releaseBootstrapVotes(ctx, asked)

@@ -84,7 +84,7 @@ func TestBootstrapVote(t *testing.T) {
 		var resp *wire.PledgeResp
 		rig.Eventually(t, "an answer", func() bool {
 			var err error
-			resp, err = c.c.serveBootstrapVote(ctx, &wire.PledgeReq{Node: who.id.ID, Servers: servers})
+			resp, err = c.c.serveBootstrapVote(ctx, &wire.PledgeReq{Node: who.id.ID, Servers: servers, Level: wire.FeatureLevel})
 			return err == nil
 		})
 		return resp
@@ -125,6 +125,10 @@ func TestBootstrapVote(t *testing.T) {
 	if wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("a vote for servers without us: %v", err)
 	}
+	_, err = c.c.serveBootstrapVote(ctx, &wire.PledgeReq{Node: b.id.ID, Servers: []string{b.id.ID, c.id.ID}})
+	if wire.CodeOf(err) != wire.Code_WRONG_VERSION {
+		t.Errorf("a vote for an older build: %v", err)
+	}
 }
 
 // TestFirstNodeFormsItsClusterItself: a node that has none to join would not find a cluster that
@@ -137,7 +141,10 @@ func TestFirstNodeFormsItsClusterItself(t *testing.T) {
 		rig.Must(t, err)
 		c := &Cluster{cfg: Config{ID: "0000000000000002", Advertise: "h:1", Expect: 1, Join: join}, record: record}
 		c.group = group.New(group.Config{Clock: env.OSClock{}}, machine{})
-		resp, err := c.serveBootstrapVote(t.Context(), &wire.PledgeReq{Node: other, Servers: []string{other, c.cfg.ID}})
+		resp, err := c.serveBootstrapVote(
+			t.Context(),
+			&wire.PledgeReq{Node: other, Servers: []string{other, c.cfg.ID}, Level: wire.FeatureLevel},
+		)
 		if err != nil || resp.GetGranted() != (len(join) > 0) {
 			t.Errorf("with %v to join: %v, %v", join, resp, err)
 		}

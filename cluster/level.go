@@ -68,6 +68,19 @@ func checkBuild(who string, has, needed uint32) error {
 	return wire.Errorf(wire.Code_WRONG_VERSION, "%s runs a build of feature level %d, and needs %d: upgrade it", who, has, needed)
 }
 
+// checkFounder refuses to form a cluster with a node whose build has another feature level. A new cluster gets the level of
+// its first leader, which the other build might not support.
+func checkFounder(id string, level uint32) error {
+	if level == wire.FeatureLevel {
+		return nil
+	}
+	return wire.Errorf(
+		wire.Code_WRONG_VERSION,
+		"node %s runs a build of another feature level: form a cluster from nodes of one release",
+		id,
+	)
+}
+
 // prepare records in the data directory that this node's log may get entries of the given feature level, so that
 // older builds refuse the directory. It fails if this build does not support that level.
 func (l *Levels) prepare(level uint32) error {

@@ -111,6 +111,9 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (
 	if !slices.Contains(servers, c.cfg.ID) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a bootstrap vote is asked only of the servers that it names")
 	}
+	if err := checkFounder(node, req.GetLevel()); err != nil {
+		return nil, err
+	}
 	if to, _ := c.record.BootstrapVote(); to != "" && to != node && c.bootstrapVoteLapsed(ctx, to) {
 		if err := c.record.ReleaseBootstrapVote(to); err != nil {
 			return nil, err
@@ -120,7 +123,7 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (
 	if err != nil {
 		return nil, err
 	}
-	return &wire.PledgeResp{Granted: granted, Pledged: holder}, nil
+	return &wire.PledgeResp{Granted: granted, Pledged: holder, Level: wire.FeatureLevel}, nil
 }
 
 // bootstrapVoteLapsed reports whether the node with the id holder, to which this node has given its consent to

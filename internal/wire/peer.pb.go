@@ -962,6 +962,7 @@ type PledgeReq struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Servers       []string               `protobuf:"bytes,2,rep,name=servers,proto3" json:"servers,omitempty"`
+	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"` // the feature level of the node's build
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1005,10 +1006,18 @@ func (x *PledgeReq) GetServers() []string {
 	return nil
 }
 
+func (x *PledgeReq) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
 type PledgeResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Granted       bool                   `protobuf:"varint,1,opt,name=granted,proto3" json:"granted,omitempty"`
 	Pledged       string                 `protobuf:"bytes,2,opt,name=pledged,proto3" json:"pledged,omitempty"` // if not granted: the node that holds the pledge
+	Level         uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`    // if granted: the feature level of the node's build
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,6 +1059,13 @@ func (x *PledgeResp) GetPledged() string {
 		return x.Pledged
 	}
 	return ""
+}
+
+func (x *PledgeResp) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 // JoinReq requests that the leader add the node, or record its new address.
@@ -4812,14 +4828,16 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\apending\x18\x01 \x01(\rR\apending\x12\x18\n" +
 	"\amissing\x18\x02 \x01(\rR\amissing\x12\x12\n" +
 	"\x04open\x18\x03 \x01(\rR\x04open\x12\x16\n" +
-	"\x06silent\x18\x04 \x01(\rR\x06silent\"9\n" +
+	"\x06silent\x18\x04 \x01(\rR\x06silent\"O\n" +
 	"\tPledgeReq\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
-	"\aservers\x18\x02 \x03(\tR\aservers\"@\n" +
+	"\aservers\x18\x02 \x03(\tR\aservers\x12\x14\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"V\n" +
 	"\n" +
 	"PledgeResp\x12\x18\n" +
 	"\agranted\x18\x01 \x01(\bR\agranted\x12\x18\n" +
-	"\apledged\x18\x02 \x01(\tR\apledged\"\x88\x01\n" +
+	"\apledged\x18\x02 \x01(\tR\apledged\x12\x14\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\"\x88\x01\n" +
 	"\aJoinReq\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
