@@ -109,14 +109,20 @@ WAITING = test-python-quick test-sdk check-web test-all race
 # These, and the package of the simulation, have no deadlines in real time. They run beside WAITING at a low priority.
 COMPUTING = vet fmt-check $(LINT) check-sim
 
+# With -o, make does not build again what an earlier step has built; test-sdk builds the SDK.
 .PHONY: check
-check: build generate-check ## before a change lands: also real nodes, simulations, races and the SDKs
+check: generate-check ## before a change lands: also real nodes, simulations, races and the SDKs
+	$(MAKE) --no-print-directory -j2 build python-tools-if-possible
 	$(MAKE) --no-print-directory -j2 check-waiting check-computing
-	$(MAKE) --no-print-directory $(filter-out $(WAITING) $(COMPUTING),$(CHECK))
+	$(MAKE) --no-print-directory -o build -o sdk $(filter-out $(WAITING) $(COMPUTING),$(CHECK))
 
 .PHONY: check-waiting check-computing
 check-waiting:
-	@set -e; for suite in $(WAITING); do $(MAKE) $$suite SKIPPED_PACKAGES=./test/sim; done
+	@set -e; for suite in $(WAITING); do \
+	  start=$$(date +%s); \
+	  $(MAKE) -o build $$suite SKIPPED_PACKAGES=./test/sim; \
+	  echo "== $$suite took $$(($$(date +%s) - start)) s"; \
+	done
 
 check-computing:
 	nice $(MAKE) $(COMPUTING)

@@ -1,8 +1,13 @@
 CHECK += test-python-quick
 
-.PHONY: python-tools python-package
+HAS_PYTHON = python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+
+.PHONY: python-tools python-tools-if-possible python-package
 python-tools:
 	sdk/python/tests/setup.sh tools
+
+python-tools-if-possible:
+	@if $(HAS_PYTHON); then sdk/python/tests/setup.sh tools; fi
 
 python-package: python-tools
 	sdk/python/tests/setup.sh
@@ -14,7 +19,7 @@ test-python: build python-package ## the Python package, installed with pip: cli
 
 .PHONY: test-python-quick
 test-python-quick: build ## the quick tests of the Python package, which start no node, and random agents with crashes, compared with plain LangGraph; installs what it needs
-	@if python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; \
+	@if $(HAS_PYTHON); \
 	then sdk/python/tests/quick.sh; \
 	else echo 'SKIPPED: the tests of the Python package, which need Python 3.11 or later with venv'; fi
 

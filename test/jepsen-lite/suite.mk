@@ -9,8 +9,8 @@ jepsen: ## partitions and kills on real nodes; DURATION=60s JEPSEN="--seed 7"
 	cd test/jepsen-lite && $(GO) run . -duration $(DURATION) $(JEPSEN)
 
 .PHONY: jepsen-long
-jepsen-long: sdk ## make jepsen for five minutes, and for one with a network for each node
-	cd test/jepsen-lite && $(GO) run . -duration 300s --nodes=4
+jepsen-long: ## make jepsen for five minutes, and for one with a network for each node
+	$(MAKE) jepsen DURATION=300s JEPSEN=--nodes=4
 	cd test/jepsen-lite && $(GO) run . -duration 60s --namespaces
 
 .PHONY: jepsen-cells
@@ -18,5 +18,5 @@ jepsen-cells: sdk ## the same load while a cluster grows to three cells and shri
 	cd test/jepsen-lite && $(GO) run . -cells 3 $(JEPSEN)
 
 .PHONY: check-jepsen
-check-jepsen: ## make jepsen for half a minute, with a fixed seed
-	$(MAKE) jepsen DURATION=30s JEPSEN='--nodes=4 --seed 1'
+check-jepsen: sdk ## make jepsen for half a minute, with a fixed seed
+	cd test/jepsen-lite && $(GO) run . -duration 30s --nodes=4 --seed 1

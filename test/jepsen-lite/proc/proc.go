@@ -20,7 +20,7 @@ import (
 // BuildProgram builds a package's program, in the module at dir. overlay, if set,
 // is the file of a `go build -overlay` that replaces sources for a mutant.
 func BuildProgram(ctx context.Context, dir, pkg, out, overlay string) error {
-	args := []string{"build", "-o", out}
+	args := []string{"build", "-ldflags=-s -w", "-o", out}
 	if overlay != "" {
 		args = append(args, "-overlay", overlay)
 	}
