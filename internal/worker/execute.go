@@ -51,8 +51,8 @@ type batch struct {
 }
 
 // takeNextBatch collects the requests that run next, or returns nil if there are none. A pending creation or
-// upgrade of the session comes first. Streams that close for lack of space come next, and then join and leave hooks, so
-// that a client's join precedes its calls. The other sources of work take turns. s.mu is held.
+// upgrade of the session comes first. Join and leave hooks come next, so that a client's join precedes its calls. The other
+// sources of work take turns. s.mu is held.
 func (s *session) takeNextBatch() *batch {
 	if s.act == nil {
 		s.refuseNodeCalls()
@@ -70,12 +70,7 @@ func (s *session) takeNextBatch() *batch {
 	if s.upgrade.isNeeded(s) {
 		s.upgrade.offer(b)
 	} else {
-		if s.streams.IsClosingForLackOfSpace() {
-			streamSource{}.offer(b)
-		}
-		if len(b.reqs) == 0 {
-			presenceSource{}.offer(b)
-		}
+		presenceSource{}.offer(b)
 		for i := 0; i < len(sources) && len(b.reqs) == 0; i++ {
 			s.turn = (s.turn + 1) % len(sources)
 			sources[s.turn].offer(b)

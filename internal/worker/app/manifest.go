@@ -55,8 +55,6 @@ type handlerSpec struct {
 	Internal bool `json:"internal"`
 	// Relay is set for a signal that has no handler, and that the node passes straight to the session's other clients.
 	Relay bool `json:"relay"`
-	// InMemory is set for a stream that the app feeds from its memory of the session.
-	InMemory bool `json:"in_memory"`
 	// OnEnd is set for a stream that has a hook for the end of its client's messages.
 	OnEnd     bool    `json:"on_end"`
 	Attempts  uint32  `json:"attempts"`

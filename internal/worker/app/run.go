@@ -296,11 +296,6 @@ func (r *run) apply(c *conn, m *message) ([]byte, error) {
 		return orNull(m.Reply), nil
 	}
 	typ, _ := typeOf(r.req.Session)
-	if r.req.Kind == kindStreamOpen && c.types[typ].Streams[r.req.Name].InMemory {
-		if err := r.tx.MarkStreamInMemory(r.req.Stream.ID); err != nil {
-			return nil, err
-		}
-	}
 	err := changes{tx: r.tx, clock: r.pool.cfg.Clock, typ: typ, handlers: c.types[typ], token: r.pool.findToken(c.tokenHash)}.apply(m)
 	if wire.CodeOf(err) == wire.Code_BAD_REQUEST {
 		err = c.reportInvalid(r.req, err)

@@ -17,15 +17,13 @@ var streamKinds = map[handler.StreamHook]string{
 
 // streamInfo describes a stream to an app.
 type streamInfo struct {
-	ID       string          `json:"id"`
-	Name     string          `json:"name"`
-	Member   string          `json:"member"`
-	Tab      string          `json:"tab"`
-	Data     json.RawMessage `json:"data,omitempty"`
-	Sent     uint64          `json:"sent"`
-	Backlog  int             `json:"backlog"`
-	InMemory bool            `json:"in_memory,omitempty"`
-	End      *streamEnd      `json:"end,omitempty"`
+	ID     string          `json:"id"`
+	Name   string          `json:"name"`
+	Member string          `json:"member"`
+	Tab    string          `json:"tab"`
+	Data   json.RawMessage `json:"data,omitempty"`
+	Sent   uint64          `json:"sent"`
+	End    *streamEnd      `json:"end,omitempty"`
 }
 
 type streamEnd struct {
@@ -37,14 +35,12 @@ type streamEnd struct {
 
 func describeStream(s handler.StreamInfo) *streamInfo {
 	info := &streamInfo{
-		ID:       s.ID,
-		Name:     s.Name,
-		Member:   s.Client.MemberID(),
-		Tab:      s.Client.ID,
-		Data:     s.Data,
-		Sent:     s.Sent,
-		Backlog:  s.Backlog,
-		InMemory: s.InMemory,
+		ID:     s.ID,
+		Name:   s.Name,
+		Member: s.Client.MemberID(),
+		Tab:    s.Client.ID,
+		Data:   s.Data,
+		Sent:   s.Sent,
 	}
 	if s.End == nil {
 		return info
@@ -66,20 +62,6 @@ func listStreams(tx *handler.Tx) (list []*streamInfo) {
 		}
 	}
 	return list
-}
-
-// LacksMemoryStream reports whether apps of the session's type are connected, and none of them declares a stream of
-// that name that it feeds from its memory. No app would then ever send on such a stream again, or close it.
-func (r Router) LacksMemoryStream(session, name string) (lacks bool) {
-	typ, _ := typeOf(session)
-	for _, c := range r.Pool.connections() {
-		t := c.typeServing(typ, session)
-		if t != nil && t.Streams[name].InMemory {
-			return false
-		}
-		lacks = lacks || t != nil
-	}
-	return lacks
 }
 
 // newStreamRequest returns the request that runs a stream's hook in an app. It fails with BAD_PAYLOAD if no app could
@@ -123,10 +105,8 @@ type streamOp struct {
 	ID string `json:"id"`
 	streamPayload
 	Same   *int     `json:"same"`
-	Part   string   `json:"part"`
 	Status uint32   `json:"status"`
 	Error  *failure `json:"error"`
-	Lost   bool     `json:"lost"`
 }
 
 var errTooManyStreamOps = wire.Errorf(
@@ -162,9 +142,6 @@ func (op *streamOp) apply(tx *handler.Tx) error {
 	switch op.Op {
 	case "send":
 		format, payload := op.decode()
-		if op.Part != "" {
-			return tx.SendPartToStream(op.ID, format, payload, op.Part == "last")
-		}
 		return tx.SendToStream(op.ID, format, payload)
 	case "data":
 		return tx.SetStreamData(op.ID, op.Value)
@@ -180,11 +157,8 @@ func (op *streamOp) end() *wire.StreamEnd {
 	if op.Text != nil {
 		end.Message = *op.Text
 	}
-	switch {
-	case op.Error != nil:
+	if op.Error != nil {
 		end = handler.FailedStream(op.Error.asError())
-	case op.Lost:
-		end.Reason, end.Code = wire.StreamEnd_REASON_LOST, wire.Code_STREAM_LOST
 	}
 	end.Status = op.Status
 	return end

@@ -38,15 +38,6 @@ func (g *Guard) TracksMembers(session string) bool {
 	return own.Join || own.Leave || app.Join || app.Leave
 }
 
-// LacksMemoryStream reports whether apps serve the session, and none of them feeds streams of the given name from its
-// memory. It calls the optional method of that name of the wrapped Application.
-func (g *Guard) LacksMemoryStream(session, name string) bool {
-	apps, ok := g.Application.(interface {
-		LacksMemoryStream(session, name string) bool
-	})
-	return ok && apps.LacksMemoryStream(session, name)
-}
-
 // AdmitRun returns 0 unless the app that would run a session's method, or the hook of its stream, is overloaded. It then
 // returns how long the caller should wait. It calls the optional method of that name of the wrapped Application.
 func (g *Guard) AdmitRun(session, name string, ofStream bool, caller wire.CallerKey) time.Duration {

@@ -17,7 +17,6 @@ import (
 type StreamInfo struct {
 	ID, Name string
 	InApp    bool            // an app has the stream's hooks
-	InMemory bool            // the app feeds the stream from its memory
 	Client   wire.Tab        // the tab that has opened the stream
 	Data     []byte          // what SetStreamData has stored; must not be modified
 	Sent     uint64          // the number of messages for the client
@@ -54,7 +53,6 @@ var (
 	// ErrStreamEnded is the error for a use of a stream that is not open.
 	ErrStreamEnded = wire.Errorf(wire.Code_STREAM_ENDED, "the stream has closed, so nothing more can be sent")
 
-	errUnfinished  = wire.Errorf(wire.Code_BAD_REQUEST, "the stream is in the middle of a message that is sent in parts")
 	errTooMuchSent = wire.Errorf(
 		wire.Code_VALUE_TOO_LARGE,
 		"a handler sends at most %d bytes to all streams together: send the rest from a task",
@@ -66,15 +64,14 @@ var (
 func DescribeStream(t *wire.Timer, list *wire.Collection) StreamInfo {
 	record := t.GetState().GetStream()
 	info := StreamInfo{
-		ID:       t.GetId().GetKey(),
-		Name:     t.GetId().GetName(),
-		InApp:    t.GetId().BelongsToApp(),
-		InMemory: record.GetInMemory(),
-		Client:   record.Client(),
-		Data:     t.GetPayload(),
-		Sent:     record.GetSent(),
-		Backlog:  int(list.GetBytes()),
-		End:      record.GetEnd(),
+		ID:      t.GetId().GetKey(),
+		Name:    t.GetId().GetName(),
+		InApp:   t.GetId().BelongsToApp(),
+		Client:  record.Client(),
+		Data:    t.GetPayload(),
+		Sent:    record.GetSent(),
+		Backlog: int(list.GetBytes()),
+		End:     record.GetEnd(),
 	}
 	if info.End == nil {
 		info.Sent = list.GetLast() - record.GetContinued()
@@ -107,7 +104,7 @@ func (tx *Tx) OpenStreams() (open []StreamInfo) {
 }
 
 // SendToStream sends a message to a stream's client when this handler's Write commits. It fails with STREAM_ENDED,
-// VALUE_TOO_LARGE, TOO_MANY_ITEMS or BAD_REQUEST, and then changes nothing.
+// VALUE_TOO_LARGE or TOO_MANY_ITEMS, and then changes nothing.
 func (tx *Tx) SendToStream(id string, format wire.StreamFormat, payload []byte) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -115,27 +112,6 @@ func (tx *Tx) SendToStream(id string, format wire.StreamFormat, payload []byte) 
 	if err != nil {
 		return err
 	}
-	if t.GetState().GetStream().GetUnfinished() {
-		return errUnfinished
-	}
-	return tx.appendPieces(t, format, payload, true)
-}
-
-// SendPartToStream is SendToStream for a message that is too large for one Write. The client gets the message once it
-// has the last part.
-func (tx *Tx) SendPartToStream(id string, format wire.StreamFormat, part []byte, isLast bool) error {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	t, err := tx.findOpenStream(id)
-	if err != nil {
-		return err
-	}
-	return tx.appendPieces(t, format, part, isLast)
-}
-
-// appendPieces appends a payload to a stream's list. It changes the record only for a message of several pieces, so a
-// broadcast rewrites no timer. tx.mu is held.
-func (tx *Tx) appendPieces(t *wire.Timer, format wire.StreamFormat, payload []byte, endsMessage bool) error {
 	count := max(1, (len(payload)+wire.StreamPieceBytesMax-1)/wire.StreamPieceBytesMax)
 	switch {
 	case len(payload) > EffectBytesMax:
@@ -147,22 +123,17 @@ func (tx *Tx) appendPieces(t *wire.Timer, format wire.StreamFormat, payload []by
 	}
 	tx.itemChanges += count
 	tx.streamBytes += len(payload) + count
-	list := tx.over.drafts.edit(tx.over.base, CollectionID{wire.StreamList(t.GetId().GetKey()), true})
+	list := tx.over.drafts.edit(tx.over.base, CollectionID{wire.StreamList(id), true})
 	for i := range count {
 		size := min(len(payload), wire.StreamPieceBytesMax)
-		piece := wire.NewStreamPiece(format, payload[:size], i < count-1 || !endsMessage)
+		piece := wire.NewStreamPiece(format, payload[:size], i < count-1)
 		payload = payload[size:]
 		list.after.Last++
 		list.change(&wire.ItemChange{Key: wire.ListKey(list.after.Last), Value: piece})
 	}
-	continued := count
-	if endsMessage {
-		continued--
-	}
-	if continued > 0 || t.GetState().GetStream().GetUnfinished() {
-		record := tx.editStream(t).State.Stream
-		record.Continued += uint64(continued)
-		record.Unfinished = !endsMessage
+	// Only a message of several pieces changes the record, so a broadcast rewrites no timer.
+	if count > 1 {
+		tx.editStream(t).State.Stream.Continued += uint64(count - 1)
 	}
 	return nil
 }
@@ -198,8 +169,6 @@ func (tx *Tx) CloseStream(id string, end *wire.StreamEnd) error {
 		return err
 	case !wire.IsStreamStatus(end.GetStatus()):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "%d is no close code of a WebSocket: use 1000, or 3000 to 4999", end.GetStatus())
-	case end.GetCode() == wire.Code_OK && t.GetState().GetStream().GetUnfinished():
-		return errUnfinished
 	}
 	tx.markClosed(t, end)
 	return nil

@@ -150,17 +150,6 @@ func (tx *Tx) TakeMessage(id string, message wire.StreamPiece) (StreamInfo, erro
 	return DescribeStream(t, tx.streamList(id)), nil
 }
 
-// MarkStreamInMemory records that an app feeds a stream from its memory.
-func (tx *Tx) MarkStreamInMemory(id string) error {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-	t, err := tx.findOpenStream(id)
-	if err == nil {
-		tx.editStream(t).State.Stream.InMemory = true
-	}
-	return err
-}
-
 // releaseStreamsOfExpelled ends the streams of the users whom the handler has expelled. A user who is admitted again
 // must open new streams, so that their open hooks check the user's new rights (P7).
 func (tx *Tx) releaseStreamsOfExpelled() {

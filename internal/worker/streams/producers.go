@@ -8,15 +8,7 @@ import (
 )
 
 // A client must not wait for a producer that is gone. The producers of a stream are the tasks that have its id in their key
-// or in their input, and an app's memory.
-
-// endRebuilt has the close code 1012, "service restart", after which the clients of libraries reconnect.
-var endRebuilt = &wire.StreamEnd{
-	Reason:  wire.StreamEnd_REASON_LOST,
-	Code:    wire.Code_STREAM_LOST,
-	Message: "the app that has fed the stream from its memory was replaced",
-	Status:  1012,
-}
+// or in their input.
 
 var endTaskFailed = &wire.StreamEnd{
 	Reason:  wire.StreamEnd_REASON_FAILED,
@@ -59,18 +51,4 @@ func (t *Table) checkTasks(timers []*wire.Timer) {
 
 func (s *stream) isFedBy(task *wire.Timer) bool {
 	return strings.Contains(task.GetId().GetKey(), s.id) || bytes.Contains(task.GetPayload(), []byte(s.id))
-}
-
-// CheckMemories marks the open streams for release that an app has fed from its memory, if the callback reports that no
-// app does that any longer for a stream of their name. It asks only once for each version of the connected apps.
-func (t *Table) CheckMemories(appsVersion uint64, isGone func(name string) bool) {
-	if appsVersion == t.appsVersion {
-		return
-	}
-	t.appsVersion = appsVersion
-	for _, s := range t.streams {
-		if isOpenInMemory(s.record) && isGone(s.timer.GetId().GetName()) {
-			s.releaseAs(endRebuilt)
-		}
-	}
 }

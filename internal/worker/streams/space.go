@@ -8,11 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The messages for a client count as items of the session, so a stream cannot go on in a session that is full. This file
-// makes sure that the client then learns why, also if the refused Write is not that of its own message:
-//
-//   - A task waits for space without a time limit, so its streams fail after SpaceWait.
-//   - An app cannot wait, if the Write has changed its memory. The streams of that memory close at once.
+// The messages for a client count as items of the session, so a stream cannot go on in a session that is full. A task
+// waits for space without a time limit, so its streams fail after SpaceWait, and their clients learn why.
 
 // SpaceWait is how long the log may refuse the Writes for a stream because a quota, a budget or the session is full.
 const SpaceWait = 30 * time.Second
@@ -37,7 +34,8 @@ func (t *Table) NoteTaskRefused(task *wire.Timer, w *wire.Write, refusal *wire.E
 	}
 	for _, s := range t.streams {
 		if s.record.GetEnd() == nil && (s.isSentTo(w) || s.isFedBy(task)) {
-			s.closeForLackOfSpace(&wire.StreamEnd{Reason: wire.StreamEnd_REASON_FAILED, Code: refusal.Code, Message: refusal.Message})
+			s.noSpace = &wire.StreamEnd{Reason: wire.StreamEnd_REASON_FAILED, Code: refusal.Code, Message: refusal.Message}
+			s.close = s.noSpace
 			hasFailed = true
 		}
 	}
@@ -54,43 +52,6 @@ func (t *Table) forgetEndedTasks(timers []*wire.Timer) {
 	})
 }
 
-// NoteMemoryRefused records that a change of an app's memory has met a limit, so that the app loses the memory. It marks
-// all streams of the memory as lost with the refusal, and reports whether there are any. The app would close them too,
-// but it does not know the reason.
-func (t *Table) NoteMemoryRefused(refusal *wire.Error) (hasLost bool) {
-	for _, s := range t.streams {
-		if isOpenInMemory(s.record) {
-			s.closeForLackOfSpace(&wire.StreamEnd{
-				Reason:  endRebuilt.GetReason(),
-				Status:  endRebuilt.GetStatus(),
-				Code:    refusal.Code,
-				Message: refusal.Message,
-			})
-			hasLost = true
-		}
-	}
-	return hasLost
-}
-
-// IsClosingForLackOfSpace reports whether a stream is marked for that. The caller must then run Steps before any handler,
-// or an app would close the streams of its memory first.
-func (t *Table) IsClosingForLackOfSpace() bool {
-	return slices.ContainsFunc(t.streams, func(s *stream) bool { return s.noSpace != nil && s.close != nil })
-}
-
-// ServesMemory reports whether a Write opens a stream of an app's memory, takes a message from one, or sends to one.
-func (t *Table) ServesMemory(w *wire.Write) bool {
-	return slices.ContainsFunc(w.GetTimers(), func(c *wire.TimerChange) bool { return isOpenInMemory(c.GetState().GetStream()) }) ||
-		slices.ContainsFunc(t.streams, func(s *stream) bool { return isOpenInMemory(s.record) && s.isSentTo(w) })
-}
-
-func isOpenInMemory(r *wire.StreamRecord) bool { return r.GetInMemory() && r.GetEnd() == nil }
-
 func (s *stream) isSentTo(w *wire.Write) bool {
 	return slices.ContainsFunc(w.GetCollections(), func(c *wire.CollectionChange) bool { return c.GetName() == s.listName })
-}
-
-func (s *stream) closeForLackOfSpace(end *wire.StreamEnd) {
-	s.noSpace = end
-	s.close = end
 }

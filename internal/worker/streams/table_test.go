@@ -189,32 +189,3 @@ func TestAbsenceDoesNotCountWhileTheLogIsDelayed(t *testing.T) {
 	s.table.Expire(time.Hour+wire.StreamAbsenceMax, false)
 	wantSteps(t, s, "a lost")
 }
-
-func TestRefusedWriteOfAMemoryClosesAllItsStreams(t *testing.T) {
-	s := &session{}
-	s.set("a", &wire.StreamRecord{InMemory: true}, 1, 0)
-	s.set("b", &wire.StreamRecord{InMemory: true}, 1, 0)
-	s.set("c", &wire.StreamRecord{}, 1, 0)
-	refuseSend := func(id string) {
-		w := &wire.Write{Collections: []*wire.CollectionChange{{Name: wire.StreamList(id)}}}
-		if s.table.ServesMemory(w) {
-			s.table.NoteMemoryRefused(wire.Errorf(wire.Code_QUOTA_EXCEEDED, "full"))
-		}
-	}
-	refuseSend("c")
-	wantSteps(t, s)
-	refuseSend("a")
-	wantSteps(t, s, "a closes with quota_exceeded", "b closes with quota_exceeded")
-	s.set("a", &wire.StreamRecord{InMemory: true, End: &wire.StreamEnd{}}, 1, 0)
-	wantSteps(t, s, "b closes with quota_exceeded")
-}
-
-func TestStreamFromMemoryIsLostWhenNoAppHasIt(t *testing.T) {
-	s := &session{}
-	s.set("a", &wire.StreamRecord{InMemory: true}, 1, 0)
-	s.set("b", &wire.StreamRecord{}, 1, 0)
-	s.table.CheckMemories(1, func(string) bool { return false })
-	wantSteps(t, s)
-	s.table.CheckMemories(2, func(string) bool { return true })
-	wantSteps(t, s, "a lost")
-}

@@ -382,7 +382,7 @@ export class SessionType<T extends Types = Types> {
     this.queries = indexHandlers('query', definition.queries)
     this.alarms = indexHandlers('alarm', definition.alarms)
     this.tasks = indexHandlers('task', definition.tasks)
-    this.streams = indexStreams(definition.streams, definition)
+    this.streams = indexStreams(definition.streams)
     for (const name of hookNames) {
       if (definition[name] !== undefined && typeof definition[name] !== 'function')
         throw new TypeError(`${name} is not a function`)

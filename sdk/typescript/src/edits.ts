@@ -22,16 +22,6 @@ export class Edits {
     this.#fetch = fetch
   }
 
-  /** The size of all edits of the run as JSON. */
-  get bytes(): number {
-    return this.#bytes
-  }
-
-  /** The number of all edits of the run. */
-  get count(): number {
-    return this.#sent + this.#unsent.length
-  }
-
   add(text: string): void {
     if ((this.#bytes += Buffer.byteLength(text)) > maxEditBytes) throw new LimitError('a handler writes at most 3 MiB')
     this.#unsent.push(text)

@@ -1,7 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { SessionType } from './define.js'
 import { checkName } from './protocol.js'
-import type { StreamDefinition } from './streams/definition.js'
 
 /** Returns the JSON text of an app's first message. It throws a TypeError for an invalid type or name. */
 export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: string, version: string): string {
@@ -28,7 +27,7 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
           timeout_ms: options?.timeoutMs,
           backoff_ms: options?.backoffMs,
         })),
-        ...(type.streams.size > 0 && { streams: describe(type.streams, describeStream) }),
+        ...(type.streams.size > 0 && { streams: describe(type.streams, ({ end }) => (end ? { on_end: true } : {})) }),
         ...(type.stateVersion > 0 && { state_version: type.stateVersion }),
         ...(type.signals.size > 0 && { signals: describeSignals(type) }),
         ...((type.memory || type.tick || type.signalHandlers.size > 0) && { room: true }),
@@ -43,10 +42,6 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
       }
     }),
   })
-}
-
-function describeStream({ end, inMemory }: StreamDefinition): object {
-  return { ...(end && { on_end: true }), ...(inMemory && { in_memory: true }) }
 }
 
 /** Reports whether the memory may hold what cannot be built again from the state. */

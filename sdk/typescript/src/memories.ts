@@ -1,7 +1,6 @@
 import { type LossReason, Memory, minBytes } from './memory.js'
 import type { FreeMessage } from './protocol.js'
 import type { Logger } from './serve.js'
-import { QueueBudget } from './streams/socket.js'
 
 /** How long a memory outlives the connection to its node, which may have been only interrupted. */
 const orphanMs = 30_000
@@ -39,15 +38,12 @@ export class Memories {
   /** The memories whose connection has ended, by session. */
   readonly #orphans = new Map<string, Entry>()
   readonly #losses: { session: string; reason: LossReason }[] = []
-  readonly #queues: QueueBudget
   #bytes = 0
 
   constructor(
     readonly maxBytes: number,
     private readonly log: Logger,
-  ) {
-    this.#queues = new QueueBudget(maxBytes)
-  }
+  ) {}
 
   /** Returns the memory for a run. Each owner of a session has its own, so that a former owner cannot disturb the present one. */
   lease(work: Work, link: object): Lease {
@@ -127,7 +123,6 @@ export class Memories {
     const logFailure = (thrown: unknown) => this.log.error(`baton: disposing of the memory of ${name} threw:`, thrown)
     const memory: Memory = new Memory({
       maxBytes: this.maxBytes,
-      queues: this.#queues,
       resized: bytes => {
         this.#bytes += bytes
         const half = this.maxBytes / 2

@@ -7,8 +7,6 @@ import type { Page, RunMessage, Selection } from './protocol.js'
 import type { Outcome, Success } from './run.js'
 import { Draft } from './state.js'
 import { runHasEnded } from './strays.js'
-import { isInMemory } from './streams/run.js'
-import type { Sockets } from './streams/sockets.js'
 import { Transaction } from './transaction.js'
 
 /** A handler's way to its session's memory. */
@@ -18,8 +16,6 @@ export interface MemoryAccess {
   /** Is called after `peek`, before the handler may change the value. */
   change(): void
   readonly isChanged: boolean
-  /** The sockets of the value. They are undefined while it is not built. */
-  readonly sockets: Sockets | undefined
 }
 
 /** Runs the handler once. */
@@ -58,18 +54,10 @@ export class MemoryRun {
     if (memory.isBuilt && run.item_bytes !== undefined)
       memory.limitEstimate(lengthOf(this.base.values()) + run.item_bytes)
     if (memory.isBuilt) this.#loan = memory.lend(run)
-    else if (this.#buildsFirst()) this.#build()
+    else if (run.kind === 'load' || memoryUsers.get(type)?.has(this.#handlerName)) this.#build()
     else return this.#attemptWithoutMemory()
     if (this.#building) void this.#building.then(() => this.#attemptAfterBuild(this.fetch))
     else this.#attemptAfterBuild(this.fetch)
-  }
-
-  #buildsFirst(): boolean {
-    const { type, run } = this
-    // Streams whose sockets are gone close before the build, which may be slow or fail. The room then loads again.
-    if (run.kind === 'load') return !run.streams?.some(stream => isInMemory(type, stream))
-    if (run.stream && !run.stream.end && isInMemory(type, run.stream)) return run.kind === 'stream_open'
-    return memoryUsers.get(type)?.has(this.#handlerName) ?? false
   }
 
   get #handlerName(): string {
@@ -130,9 +118,6 @@ export class MemoryRun {
       change: () => this.#loan!.change(),
       get isChanged() {
         return loan()?.isChanged === true
-      },
-      get sockets() {
-        return loan()?.sockets
       },
     }
   }

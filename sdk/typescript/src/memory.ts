@@ -1,6 +1,4 @@
 import type { RunMessage } from './protocol.js'
-import type { QueueBudget } from './streams/socket.js'
-import { Sockets } from './streams/sockets.js'
 
 // The node may drop the results of a whole batch of runs, and then continues from the version before them.
 const maxVersions = 64
@@ -24,19 +22,11 @@ export const beforeUse = Symbol('beforeUse')
 export interface Keeper {
   /** Bounds the estimate of a memory that is being built. */
   readonly maxBytes: number
-  /** Bounds the queues of all sockets. */
-  readonly queues: QueueBudget
   /** Is called with each change of `bytes`. */
   resized(bytes: number): void
   lost(reason: LossReason): void
   /** Is called once for each value that was built, when it is no longer used. */
   free(value: unknown): void
-}
-
-/** The room that runs on a memory. */
-export interface Host {
-  /** Is called when the memory's streams need a run: a socket has output, or the sockets are gone. */
-  serveSockets(): void
 }
 
 /**
@@ -49,8 +39,6 @@ export class Memory {
   bytes = 0
   /** The value may have changes that the state lacks. */
   isUnsaved = false
-  /** The sockets that belong to the value. They are undefined while it is not built. */
-  sockets: Sockets | undefined
   #versions: string[] = []
   /** The versions for which the value was valid before its latest changes. */
   #formerVersions: string[] = []
@@ -60,7 +48,8 @@ export class Memory {
   #presumed: string | undefined
   #isBuilt = false
   #generation = 0
-  #room: Host | undefined
+  /** The room that runs on the memory. Only its identity matters. */
+  #room: object | undefined
   /** A run has found the value valid since the room began. From then on the node lets no other app change the session. */
   #isExclusive = false
 
@@ -80,12 +69,12 @@ export class Memory {
     return this.#versions.includes(version)
   }
 
-  attachRoom(room: Host): void {
+  attachRoom(room: object): void {
     this.#room = room
     this.#isExclusive = false
   }
 
-  detachRoom(room: Host): void {
+  detachRoom(room: object): void {
     if (this.#room !== room) return
     this.#room = undefined
     this.#isExclusive = false
@@ -103,8 +92,6 @@ export class Memory {
         return this.discard('not_committed')
       if (!leadsState || !this.#isExclusive) return this.discard('state_changed')
       if (run.request !== undefined && run.request === this.#unconfirmed) return this.discard('not_committed')
-      // A stream must have no hole, so it cannot rest on a presumption.
-      if (this.#unconfirmed !== undefined) this.sockets!.loseAll()
       this.#presumed = this.#unconfirmed ?? this.#presumed
       this.#versions = [run.version]
     }
@@ -116,7 +103,6 @@ export class Memory {
   set(value: unknown, version: string, sourceLength: number): void {
     this.discard()
     this.value = value
-    this.sockets = new Sockets(this.keeper.queues, () => this.#room?.serveSockets())
     this.#versions = [version]
     this.#isBuilt = true
     this.#isExclusive = this.#room !== undefined
@@ -127,9 +113,6 @@ export class Memory {
   discard(reason?: LossReason): void {
     if (!this.#isBuilt) return
     const { value } = this
-    const hadSockets = !this.sockets!.isEmpty
-    this.sockets!.discard()
-    this.sockets = undefined
     if (reason && this.isUnsaved) this.keeper.lost(reason)
     this.value = undefined
     this.isUnsaved = this.#isBuilt = false
@@ -139,7 +122,6 @@ export class Memory {
     this.#generation++
     this.#grow(-this.bytes)
     this.keeper.free(value)
-    if (hadSockets) this.#room?.serveSockets()
   }
 
   /** Lowers the estimate to that of all which the session stores. So what was overwritten or deleted no longer counts. */
@@ -160,7 +142,6 @@ export class Memory {
       value = this.use()
     const loan: Loan = {
       value,
-      sockets: this.sockets!,
       isChanged: false,
       change: () => {
         if (generation === this.#generation && !loan.isChanged) {
@@ -195,7 +176,6 @@ export class Memory {
 /** A run's use of a memory. */
 export interface Loan {
   readonly value: unknown
-  readonly sockets: Sockets
   isChanged: boolean
   /** Is called before the handler may change the value. */
   change(): void

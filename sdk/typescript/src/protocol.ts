@@ -31,10 +31,6 @@ export interface StreamEntry {
   tab: string
   data?: unknown
   sent?: number
-  /** The bytes that the session holds for the client. */
-  backlog?: number
-  /** The stream had `inMemory` when it opened. The run that opens it lacks this field. */
-  in_memory?: boolean
   end?: StreamEnd
 }
 

@@ -10,7 +10,7 @@ import { parse } from './schema.js'
 import { encodeSignal, maxSignals } from './signals.js'
 import type { Usage } from './usage.js'
 
-/** The node takes so many calls of a room that have no reply. Two are kept: for loading, and for saving or the output of sockets. */
+/** The node takes so many calls of a room that have no reply. Two are kept: for loading and for saving. */
 const maxCalls = 32
 /** A version that the memory lacks may be old news. So the room waits that long for the next before it loads. */
 const doubtMs = 50
@@ -39,10 +39,6 @@ export class Room {
   #version: string | undefined // the last that the node has reported as committed
   #stopLoadTimer: (() => void) | undefined
   #failedLoads = 0
-  /** The timer of the next run for the sockets' output. */
-  #socketTimer: { delayMs: number; stop(): void } | undefined
-  #isCommittingSockets = false
-  #failedCommits = 0
   #isStopped = false
   #isCutOff = false
 
@@ -76,7 +72,6 @@ export class Room {
     this.#members = members ?? this.#members
     this.#version = version ?? this.#version
     if (version !== undefined) this.#loadIfNeeded(this.memory.isReadyForRoom ? doubtMs : 0)
-    this.#scheduleCommit()
     if (this.#isReady()) for (const signal of signals) this.#handle(signal)
     else for (const signal of signals) this.#waiting.set(`${signal.from.tab} ${signal.name}`, signal)
     this.#flush()
@@ -85,11 +80,6 @@ export class Room {
   tick(): void {
     if (this.#isReady()) this.#guard('the tick', () => this.type.tick?.run(this.#live))
     this.#flush()
-  }
-
-  serveSockets(): void {
-    if (this.memory.isBuilt) this.#scheduleCommit()
-    else this.#loadIfNeeded(0)
   }
 
   /** Ends ticks and signals, and commits the memory after the pending calls. */
@@ -113,7 +103,6 @@ export class Room {
   #halt(): void {
     this.#isStopped = true
     this.#stopLoadTimer?.()
-    this.#socketTimer?.stop()
   }
 
   /** Reports whether handlers may run. If so, it first passes on the signals that have waited. */
@@ -156,32 +145,6 @@ export class Room {
       this.#stopLoadTimer = undefined
       this.#loadIfNeeded(Math.min(doubtMs * 4 ** this.#failedLoads, maxLoadDelayMs))
     })
-  }
-
-  // A run of the kind load has no handler, so it only saves the memory, and commits what the sockets have queued.
-  // One is under way at a time.
-  #scheduleCommit(): void {
-    if (this.#isStopped || this.#isCommittingSockets || this.#socketTimer?.delayMs === 0) return
-    const wantedMs = this.memory.sockets?.delayMs
-    if (wantedMs === undefined) return
-    const delayMs = this.#failedCommits > 0 ? Math.min(doubtMs * 2 ** this.#failedCommits, maxLoadDelayMs) : wantedMs
-    if (this.#socketTimer && this.#socketTimer.delayMs <= delayMs) return
-    this.#socketTimer?.stop()
-    this.#socketTimer = { delayMs, stop: this.link.clock.setTimer(delayMs, () => this.#commitSockets()) }
-  }
-
-  async #commitSockets(): Promise<void> {
-    this.#socketTimer = undefined
-    if (this.memory.sockets?.delayMs === undefined) return // a handler has taken the output
-    this.#isCommittingSockets = true
-    try {
-      await this.link.call('load', 'memory', 'null')
-      this.#failedCommits = 0
-    } catch {
-      this.#failedCommits++
-    }
-    this.#isCommittingSockets = false
-    this.#scheduleCommit()
   }
 
   #sendSignal(to: string | undefined, name: string, value: unknown): void {

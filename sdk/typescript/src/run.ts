@@ -61,7 +61,7 @@ function runOnState(
   const edits = type.collections.size + type.tasks.size > 0 ? new Edits(fetch) : undefined
   const streams =
     run.kind !== 'query' && (run.stream || type.streams.size > 0 || run.streams)
-      ? new RunStreams(type, run, draft, memory)
+      ? new RunStreams(run, draft, memory)
       : undefined
   const fail = (thrown: unknown) => {
     draft.end()
@@ -75,11 +75,7 @@ function runOnState(
       changes: run.kind === 'query' ? noChanges : draft.collectChanges(),
       effects,
     }
-    const measure = () => ({
-      bytes: Buffer.byteLength(encodeResult(0, outcome)) + (edits?.bytes ?? 0),
-      items: edits?.count ?? 0,
-    })
-    if (streams) effects.streams = streams.finish(measure)
+    if (streams) effects.streams = streams.finish()
     return outcome
   }
   const succeed = (value: unknown) => {
@@ -103,7 +99,6 @@ function runOnState(
     value = invoke(type, run, tx, streams)
     if (memory && type.saveMemory)
       value = andThen(value, reply => {
-        streams?.selectOutput()
         const mustSave = run.kind === 'save' || (memory.isChanged && !effects.close)
         return mustSave ? andThen(type.saveMemory!(tx), () => reply) : reply
       })
@@ -161,8 +156,6 @@ function invokeStreamHook(hooks: StreamDefinition, run: RunMessage, tx: Tx<objec
   const { kind, stream } = run
   const s = streams.own
   if (kind === 'stream_close') return hooks.close?.(tx, s, stream!.end)
-  // The stream's memory is gone, or its socket has closed. The run then only commits that end.
-  if (!streams.isOpen(stream!)) return undefined
   if (kind === 'stream_open')
     return validate(hooks.argument, 'argument', inputOf(run), argument => hooks.open?.(tx, s, argument))
   if (kind === 'stream_end') return hooks.end?.(tx, s)

@@ -175,16 +175,6 @@ class Leavers {
   }
 }
 
-/** Opens a WebSocket to the library of a board, and resolves when that library has answered. */
-async function openSocket(page) {
-  const socket = page.webSocket('sync')
-  const closed = once(socket, 'close').then(([event]) => event)
-  await once(socket, 'open')
-  socket.send('0')
-  await once(socket, 'message')
-  return { closed }
-}
-
 /** The scenarios that need no fault of the cluster. Each gets the id of its own session. */
 const scenarios = {
   async 'messages come back in their own format'(cluster, id) {
@@ -318,92 +308,13 @@ const floods = {
   },
 }
 
-const floodsWithMemory = {
-  async 'a library sends 210 KB to 20 tabs'(cluster, talkID) {
-    const id = talkID.replace('talk', 'board')
-    const streams = Array.from({ length: 20 }, (_, i) => cluster.page(id, `board${i}`).stream('sync'))
-    await Promise.all(streams.map(stream => stream.opened))
-    await streams[0].send('210000'.padEnd(210_000))
-    for (const stream of streams) {
-      const lengths = []
-      for await (const text of stream) if (lengths.push(text.length) === 3) break
-      assert.deepEqual(lengths, [6, 210_000, 5])
-    }
-  },
-
-  async 'a library sends 10 MB from a timer, and a paused tab delays no other'(cluster, talkID) {
-    const id = talkID.replace('talk', 'board')
-    const [paused, reader] = ['paused', 'reader'].map(user => cluster.page(id, `board-${user}`).stream('sync'))
-    await Promise.all([paused.opened, reader.opened])
-    // The second text finds the paused tab with a whole unread message, so its backlog fills.
-    for (const length of ['2000000', '10000000']) await reader.send(length)
-    for (const stream of [reader, paused]) {
-      const texts = []
-      for await (const text of stream) {
-        if (text !== 'before') texts.push(text)
-        if (texts.length === 4) break
-      }
-      assert.deepEqual(
-        texts.map(text => text.length),
-        [2e6, 5, 1e7, 5],
-      )
-      for (let i = 0; i < 1e6; i += 997) assert.equal(Number(texts[2].slice(10 * i, 10 * i + 10)), i)
-    }
-  },
-}
-
 describe('streams', { timeout: 10 * timeoutMs }, () => {
   test('without faults', { concurrency: true }, async t => {
     const cluster = await Cluster.start(t, app)
     let sessions = 0
     const start = ([name, run]) => t.test(name, () => run(cluster, `talk:${sessions++}`))
     await Promise.all(Object.entries(scenarios).map(start))
-    for (const flood of Object.entries(python ? floods : { ...floods, ...floodsWithMemory })) await start(flood)
-  })
-
-  test('a document that fills its quota', { skip: Boolean(python) }, async t => {
-    const cluster = await Cluster.start(t, app)
-    await cluster.baton('settings', 'set', 'identity-bytes=2MiB')
-    const value = 'x'.repeat(50_000)
-    const isFull = { code: 'quota_exceeded' }
-    async function load(page) {
-      const stream = page.stream('sync')
-      const messages = stream[Symbol.asyncIterator]()
-      const read = async () => (await messages.next()).value
-      await stream.send({})
-      return { stream, read, entries: (await read()).length / value.length }
-    }
-
-    await t.test('tells its tabs if the state is too large for an edit that is applied later', async () => {
-      const { stream, read } = await load(cluster.page('document:notes'))
-      await assert.rejects(
-        async () => {
-          for (; ; await read()) await stream.send({ key: 'note', value, isLate: true })
-        },
-        { code: 'value_too_large' },
-      )
-    })
-
-    for (const [name, isLate] of Object.entries({ immediately: false, later: true })) {
-      await t.test(`tells its tabs so, and a call frees it, if its library applies edits ${name}`, async () => {
-        const page = cluster.page(`document:${name}`)
-        const writer = await load(page)
-        const bystander = await load(cluster.page(`document:${name}`, 'bob'))
-        let entries = 0
-        await assert.rejects(async () => {
-          for (; ; entries++) {
-            await writer.stream.send({ key: `${entries}`, value, isLate })
-            await writer.read()
-          }
-        }, isFull)
-        assert.ok(entries >= 40, `only ${entries} entries fit`)
-        await assert.rejects(bystander.read(), isFull)
-        // The rest of the document waits in the app, whose next run must not close the stream first.
-        for (let i = 0; i < 5; i++) await assert.rejects(load(page), isFull)
-        await page.call('keep', 10)
-        assert.equal((await load(page)).entries, 10)
-      })
-    }
+    for (const flood of Object.entries(floods)) await start(flood)
   })
 
   test('through faults', async t => {
@@ -432,15 +343,23 @@ describe('streams', { timeout: 10 * timeoutMs }, () => {
       'handler that fails': () => assert.rejects(page.call('spoil'), { appCode: 'spoiled' }),
       'result that the node refuses': () => assert.rejects(page.call('overreach'), { code: 'task_running' }),
     }
-    for (const [i, [name, fault]] of Object.entries(losses).entries()) {
-      await t.test(`an idle stream in memory closes with 1012 after a ${name}`, async () => {
-        const { closed } = await openSocket(page)
+    await t.test("a library's socket outlasts the memory, and gets only saved edits", async () => {
+      const socket = page.webSocket('sync')
+      await once(socket, 'open')
+      const shapes = []
+      async function draw(shape) {
+        shapes.push(shape)
+        socket.send(shape)
+        const [{ data }] = await once(socket, 'message')
+        assert.equal(data, shapes.join())
+      }
+      await draw('first')
+      for (const [name, fault] of Object.entries(losses)) {
         await fault(cluster, 'board:faults')
-        assert.equal((await closed).code, 1012)
-        const ends = await cluster.ends('board:faults', i + 1)
-        assert.deepEqual([ends.length, ends[i].reason, ends[i].status], [i + 1, 'lost', 1012])
-      })
-    }
+        await draw(name)
+      }
+      socket.close()
+    })
   })
 
   test('through a handoff between cells', async t => {

@@ -1,6 +1,6 @@
 // The app of e2e-streams.js.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { AppError, defineSession, map, serve, task } from 'baton-sdk'
+import { AppError, defineSession, serve, task } from 'baton-sdk'
 
 const logins = { authorizeOpen: () => true, authorize: ({ user, state }) => user !== state.banned && 'call' }
 
@@ -91,99 +91,53 @@ const talk = defineSession({
   onFailure: (tx, { kind, stream, end, error }) => kind === 'stream' && recordEnd(tx, stream, { ...end, error }),
 })
 
-/** Stands for a library that holds sockets, and answers from timers. */
-class Library {
-  sockets = new Set()
+/** Stands for a library that holds sockets. It sends all shapes to all sockets after each edit. */
+class SyncServer {
+  sockets = new Map()
 
-  /** Sends a long text to all, between two short ones. */
-  handle(length) {
-    const text = Array.from({ length: length / 10 }, (_, i) => String(i).padStart(10)).join('')
-    for (const socket of this.sockets) {
-      socket.send('before')
-      setTimeout(() => [text, 'after'].forEach(message => socket.send(message)))
-    }
+  constructor(shapes) {
+    this.shapes = [...shapes]
   }
 
-  [Symbol.dispose]() {
-    for (const socket of this.sockets) socket.close()
+  receive(shape) {
+    this.shapes.push(shape)
+    for (const socket of this.sockets.values()) socket.send(this.shapes.join())
   }
 }
 
 const board = defineSession({
   ttlSeconds: 3600,
   ...logins,
-  state: { ends: [] },
-  memory: () => new Library(),
-  saveMemory() {},
+  state: { shapes: [] },
+  memory: view => ({ server: new SyncServer(view.state.shapes), unsent: [] }),
+  saveMemory(tx) {
+    tx.state.shapes = [...tx.memory.server.shapes]
+    for (const [id, text] of tx.memory.unsent.splice(0)) tx.stream(id)?.send(text)
+  },
   streams: {
     sync: {
-      inMemory: true,
-      open: (tx, s) => tx.memory.sockets.add(s.socket),
-      message: (tx, s, length) => tx.memory.handle(Number(length)),
-      close(tx, s, how) {
-        tx.memory.sockets.delete(s.socket)
-        recordEnd(tx, s, how)
+      message(tx, s, shape) {
+        const { server, unsent } = tx.memory
+        for (const { id } of tx.streams)
+          if (!server.sockets.has(id)) server.sockets.set(id, { send: text => unsent.push([id, text]) })
+        server.receive(shape)
       },
+      close: (tx, s) => tx.memory.server.sockets.delete(s.id),
     },
   },
   calls: {
     spoil(tx) {
-      tx.memory.handle(0)
+      tx.memory.server.receive('spoiled')
       throw new AppError('spoiled')
     },
     // The node refuses this result, because the task runs already.
     overreach(tx) {
-      tx.memory.handle(0)
+      tx.memory.server.receive('refused')
       tx.startTask('idle')
       tx.startTask('idle')
     },
   },
   tasks: { idle() {} },
-  queries: { state: view => view.state },
 })
 
-// A document in memory. A tab can load all of it, and add entries. Each entry `note` is appended to the state.
-const document = defineSession({
-  ttlSeconds: 3600,
-  ...logins,
-  state: { note: '' },
-  collections: { entries: map() },
-  async memory(view) {
-    const entries = new Map()
-    for (let page = { more: true }; page.more;) {
-      page = await view.entries.read({ after: [...entries.keys()].at(-1) })
-      for (const { key, value } of page.items) entries.set(key, value)
-    }
-    return { entries, changed: [] }
-  },
-  saveMemory({ memory, state, entries }) {
-    for (const key of memory.changed.splice(0)) {
-      if (key === 'note') state.note += memory.entries.get(key)
-      else if (memory.entries.has(key)) entries.set(key, memory.entries.get(key))
-      else entries.delete(key)
-    }
-  },
-  streams: {
-    sync: {
-      inMemory: true,
-      message({ memory }, { socket }, { key, value, isLate }) {
-        if (!key) return socket.send([...memory.entries.values()].join(''))
-        const edit = () => {
-          memory.entries.set(key, value)
-          memory.changed.push(key)
-          socket.send(key)
-        }
-        if (isLate) setTimeout(edit)
-        else edit()
-      },
-    },
-  },
-  calls: {
-    keep({ memory }, count) {
-      memory.changed.push(...[...memory.entries.keys()].slice(count))
-      for (const key of memory.changed) memory.entries.delete(key)
-    },
-  },
-})
-
-await serve({ talk, board, document }, { graceMs: 1000 })
+await serve({ talk, board }, { graceMs: 1000 })

@@ -1,18 +1,5 @@
 // Type tests: this file is compiled, and never runs.
-import {
-  call,
-  defineSession,
-  list,
-  map,
-  type Member,
-  query,
-  relay,
-  serve,
-  shape,
-  type StreamSocket,
-  task,
-  type Tx,
-} from 'baton-sdk'
+import { call, defineSession, list, map, type Member, query, relay, serve, shape, task, type Tx } from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
 import { usePresence, useQuery } from 'baton-sdk/react'
 import { testCluster, testSession } from 'baton-sdk/testing'
@@ -419,7 +406,7 @@ expectType<number>()(usePresence(boardHandle)[0]!.value.x)
 const talks = defineSession({
   ttlSeconds: 3600,
   state: { billed: 0 },
-  memory: () => new Set<StreamSocket>(),
+  memory: () => new Set<string>(),
   saveMemory() {},
   inputs: { write: shape<string>() },
   streams: {
@@ -434,8 +421,6 @@ const talks = defineSession({
         tx.startTask('write', s.id)
         // @ts-expect-error: only the hook message can wait
         s.later()
-        // @ts-expect-error: not inMemory
-        s.socket
       },
       message(tx, s, word) {
         expectType<string>()(word)
@@ -458,7 +443,7 @@ const talks = defineSession({
       },
       message: (_, s, bytes: Uint8Array) => s.send(bytes),
     },
-    library: { inMemory: true, open: (tx, s) => tx.memory.add(s.socket), close: (tx, s) => tx.memory.delete(s.socket) },
+    library: { open: (tx, s) => tx.memory.add(s.id), close: (tx, s) => tx.memory.delete(s.id) },
   },
   calls: {
     announce: call((tx, id: string) => {

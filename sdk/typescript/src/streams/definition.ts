@@ -1,7 +1,7 @@
 // The field `streams` of a session type.
 import { checkName } from '../protocol.js'
 import { type Accepted, isSchema, type Parsed, type Schema } from '../schema.js'
-import type { HasSocket, Postponable, Stream, StreamEnd, StreamInfo } from './types.js'
+import type { Postponable, Stream, StreamEnd, StreamInfo } from './types.js'
 
 /** The parts of a stream's definition that are data. Without a schema, the type of a value is that of the hook's parameter. */
 export interface StreamOptions {
@@ -13,11 +13,6 @@ export interface StreamOptions {
   outgoing?: Schema<any, any>
   /** The `shape` of `s.data`. Nothing checks it at run time. */
   data?: Schema<any, any>
-  /**
-   * Gives the stream a `socket` that the session's memory can keep. What it sends commits only together with a run of `saveMemory`,
-   * which the type must have. The stream closes as `lost` when the memory is dropped.
-   */
-  inMemory?: true
 }
 
 /** The hooks of a stream. Each is a handler, and takes effect once and in order. */
@@ -29,14 +24,12 @@ export interface StreamHooks<Context, Options = {}, Name extends string = string
   /** Runs when the client has ended its messages. The stream stays open until a handler closes it. */
   end?: (tx: Context, s: StreamOf<Options, Name>) => unknown
   /** Runs after the stream has closed, for whatever reason. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
-  close?: (tx: Context, s: StreamInfo<ValueOf<Options, 'data'>, Name> & SocketOf<Options>, end: StreamEnd) => unknown
+  close?: (tx: Context, s: StreamInfo<ValueOf<Options, 'data'>, Name>, end: StreamEnd) => unknown
 }
 
 type ValueOf<Options, Part> = Part extends keyof Options ? Parsed<Options[Part]> : any
-type SocketOf<Options> = 'inMemory' extends keyof Options ? HasSocket : unknown
 type OptionsOf<All, Name> = Name extends keyof All ? All[Name] : {}
-type StreamOf<Options, Name extends string> = Stream<ValueOf<Options, 'outgoing'>, ValueOf<Options, 'data'>, Name> &
-  SocketOf<Options>
+type StreamOf<Options, Name extends string> = Stream<ValueOf<Options, 'outgoing'>, ValueOf<Options, 'data'>, Name>
 
 /**
  * The type of the field `streams`. The compiler infers `Names` and `Options` before it has looked at any hook, so they can give
@@ -75,22 +68,12 @@ const hookNames = ['open', 'message', 'end', 'close']
 const schemaNames = ['argument', 'incoming', 'outgoing', 'data']
 
 /** Checks the field `streams`. It throws a TypeError for an invalid name or part. */
-export function indexStreams(
-  streams: Record<string, StreamDefinition> = {},
-  { memory, saveMemory }: { memory?: unknown; saveMemory?: unknown },
-): Map<string, StreamDefinition> {
+export function indexStreams(streams: Record<string, StreamDefinition> = {}): Map<string, StreamDefinition> {
   for (const [name, definition] of Object.entries(streams)) {
     checkName('stream', name)
     if (typeof definition !== 'object' || definition === null)
       throw new TypeError(`the stream "${name}" is not an object with the hooks ${hookNames.join(', ')}`)
     for (const [part, value] of Object.entries(definition)) if (value !== undefined) checkPart(name, part, value)
-    if (definition.inMemory && !memory)
-      throw new TypeError(`the stream "${name}" has inMemory, so the session type needs memory`)
-    if (definition.inMemory && !saveMemory)
-      throw new TypeError(
-        `the stream "${name}" has inMemory, so the session type needs saveMemory: otherwise a socket could acknowledge an edit ` +
-          'that is not stored. For a library without state, pass an empty function',
-      )
   }
   return new Map(Object.entries(streams))
 }
@@ -101,7 +84,7 @@ function checkPart(stream: string, part: string, value: unknown): void {
     if (typeof value !== 'function') throw new TypeError(`${subject} is not a function`)
   } else if (schemaNames.includes(part)) {
     if (!isSchema(value)) throw new TypeError(`${subject} is neither a Standard Schema nor a result of shape()`)
-  } else if (part !== 'inMemory') {
-    throw new TypeError(`${subject} is unknown: use ${[...hookNames, ...schemaNames].join(', ')} or inMemory`)
+  } else {
+    throw new TypeError(`${subject} is unknown: use ${[...hookNames, ...schemaNames].join(', ')}`)
   }
 }

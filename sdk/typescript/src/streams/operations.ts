@@ -8,7 +8,7 @@ import { encodePayload, type Payload } from './payload.js'
 const maxSends = 4096
 /** The limits of a handler's messages: with equal payloads counted once, and counted for each stream. */
 const maxDistinctBytes = 3 << 20
-export const maxExpandedBytes = 16 << 20
+const maxExpandedBytes = 16 << 20
 const maxDataBytes = 4 << 10
 const maxTextBytes = 256
 
@@ -17,7 +17,6 @@ export interface Closing {
   status?: number | undefined
   text?: string | undefined
   error?: Failure
-  lost?: true
 }
 
 /** Returns a clean end. It throws for arguments that a WebSocket could not carry (RFC 6455, section 7.4). */
@@ -41,12 +40,9 @@ export function failedClosing(error: Error | Failure): Closing {
 
 /** The operations of one run on streams. Equal payloads are encoded once. */
 export class Operations {
-  /** The number of sends so far. */
-  sends = 0
-  /** The length of the distinct payloads in the result, in bytes of JSON. */
-  encodedBytes = 0
+  #sends = 0
   /** The size of the payloads, counted for each send. */
-  expandedBytes = 0
+  #expandedBytes = 0
   #distinctBytes = 0
   readonly #list: string[] = []
   /** The index of the first send of each payload. */
@@ -57,20 +53,15 @@ export class Operations {
   }
   readonly #closings = new Map<string, Closing>()
 
-  /** Reports whether the payload was sent before, so that another send adds no `encodedBytes`. */
-  has({ field, content }: Payload): boolean {
-    return this.#indexes[field].has(content)
-  }
-
   /** Throws a RangeError, and adds nothing, if the run would exceed a limit. */
-  send(id: string, payload: Payload, part?: 'more' | 'last'): void {
+  send(id: string, payload: Payload): void {
     const indexes = this.#indexes[payload.field]
     const same = indexes.get(payload.content)
-    if (this.sends === maxSends)
+    if (this.#sends === maxSends)
       throw new LimitError(`a handler sends at most ${maxSends} messages on streams: join them, or send from a task`)
     if (same === undefined && this.#distinctBytes + payload.bytes > maxDistinctBytes)
       throw new LimitError("a handler's messages on streams have at most 3 MiB: send the rest from a task or an alarm")
-    if (this.expandedBytes + payload.bytes > maxExpandedBytes)
+    if (this.#expandedBytes + payload.bytes > maxExpandedBytes)
       throw new LimitError(
         "a handler's messages have at most 16 MiB, counted for each stream: send them to fewer streams",
       )
@@ -79,11 +70,10 @@ export class Operations {
       member = encodePayload(payload)
       indexes.set(payload.content, this.#list.length)
       this.#distinctBytes += payload.bytes
-      this.encodedBytes += Buffer.byteLength(member)
     }
-    this.sends++
-    this.expandedBytes += payload.bytes
-    this.#list.push(`{"op":"send","id":${JSON.stringify(id)},${member}${part ? `,"part":"${part}"` : ''}}`)
+    this.#sends++
+    this.#expandedBytes += payload.bytes
+    this.#list.push(`{"op":"send","id":${JSON.stringify(id)},${member}}`)
   }
 
   /** `json` is undefined to remove the data. */

@@ -4,7 +4,7 @@ import { encodeForClients } from '../json.js'
 import type { RunMessage } from '../protocol.js'
 import { InvalidValueError } from '../refusals.js'
 
-/** A message, or a part of one. */
+/** An encoded message. */
 export interface Payload {
   /** The field of the app protocol that carries it. */
   readonly field: 'value' | 'text' | 'bytes'
@@ -16,27 +16,20 @@ export interface Payload {
 
 /** Encodes a message. It throws a TypeError unless the client would get the same value. */
 export function toPayload(message: unknown): Payload {
-  if (isBinary(message)) return bytesPayload(toBuffer(message))
+  if (isBinary(message))
+    return { field: 'bytes', content: toBuffer(message).toString('base64'), bytes: message.byteLength }
   if (typeof message === 'string') {
     if (/\p{Surrogate}/u.test(message))
       throw new InvalidValueError('the message has half of a surrogate pair: send valid Unicode, or bytes')
-    return textPayload(message)
+    return { field: 'text', content: message, bytes: Buffer.byteLength(message) }
   }
   const json = encodeForClients(message, 'the message')
   if (json === undefined) throw new InvalidValueError('the message is undefined: send null instead')
   return { field: 'value', content: json, bytes: Buffer.byteLength(json) }
 }
 
-export function textPayload(text: string): Payload {
-  return { field: 'text', content: text, bytes: Buffer.byteLength(text) }
-}
-
-export function bytesPayload(bytes: Buffer): Payload {
-  return { field: 'bytes', content: bytes.toString('base64'), bytes: bytes.length }
-}
-
 /** Returns a view of the same memory. */
-export function toBuffer(bytes: ArrayBufferLike | ArrayBufferView): Buffer {
+function toBuffer(bytes: ArrayBufferLike | ArrayBufferView): Buffer {
   return ArrayBuffer.isView(bytes) ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength) : Buffer.from(bytes)
 }
 

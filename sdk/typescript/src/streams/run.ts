@@ -1,6 +1,5 @@
 // The streams of a session as one run sees them.
 import type { Member } from '../context.js'
-import type { SessionType } from '../define.js'
 import { AppError } from '../errors.js'
 import { decode, encode, encodeParsed } from '../json.js'
 import { memberOf } from '../members.js'
@@ -10,21 +9,7 @@ import { InvalidValueError } from '../refusals.js'
 import type { Draft } from '../state.js'
 import { cleanClosing, type Closing, failedClosing, Operations } from './operations.js'
 import { toPayload } from './payload.js'
-import { closed, definitionChanged, memoryLost, open, type Socket } from './socket.js'
-import { drain, type Output, type Size } from './sockets.js'
-import type { HasSocket, Postponable, Stream, StreamSocket } from './types.js'
-
-/**
- * Reports whether a stream needs a socket in the session's memory: because it had `inMemory` when it opened, or has it now. If only
- * one of the two holds, another version of the app has opened the stream. It then has no socket here, and closes as lost.
- */
-export function isInMemory(type: SessionType, stream: StreamEntry): boolean {
-  return Boolean(stream.in_memory || type.streams.get(stream.name)?.inMemory)
-}
-
-function lossOf(type: SessionType, stream: StreamEntry): Closing {
-  return stream.in_memory && type.streams.get(stream.name)?.inMemory ? memoryLost : definitionChanged
-}
+import type { Postponable, Stream } from './types.js'
 
 /** Gives a handler its streams, and collects their operations. */
 export class RunStreams {
@@ -33,25 +18,15 @@ export class RunStreams {
   isPostponed = false
   readonly #open = new Map<string, StreamEntry>()
   readonly #handles = new Map<string, StreamHandle>()
-  #outputs: Output[] = []
 
-  /** Closes the streams whose socket is gone. `memory` is undefined if the run has none. */
+  /** `memory` is undefined if the run has none. */
   constructor(
-    private readonly type: SessionType,
     private readonly run: RunMessage,
     private readonly draft: Draft,
     private readonly memory: MemoryAccess | undefined,
   ) {
     for (const entry of run.streams ?? []) this.#open.set(entry.id, entry)
     if (run.stream && !run.stream.end) this.#open.set(run.stream.id, run.stream)
-    const sockets = memory?.sockets
-    sockets?.closeOthers(this.#open)
-    for (const entry of this.#open.values()) {
-      // The socket of an open stream is closed only if the node has dropped the result that had its end.
-      const hasSocket = (sockets?.get(entry.id)?.readyState ?? closed) !== closed
-      if (isInMemory(type, entry) && !hasSocket && !this.#opens(entry))
-        this.operations.close(entry.id, lossOf(type, entry))
-    }
   }
 
   /** Returns the stream of a hook, or of a close hook that has failed. */
@@ -69,26 +44,11 @@ export class RunStreams {
   }
 
   isOpen({ id }: StreamEntry): boolean {
-    const socket = this.peekSocket(id)
-    return this.#open.has(id) && !this.operations.isClosed(id) && (socket?.readyState ?? open) === open
+    return this.#open.has(id) && !this.operations.isClosed(id)
   }
 
   checkRunning(): void {
     this.draft.checkOpen()
-  }
-
-  peekSocket(id: string): Socket | undefined {
-    return this.memory?.sockets?.get(id)
-  }
-
-  /** Returns the socket of an open stream for a change, or undefined if the stream has no `inMemory`. */
-  takeSocket(entry: StreamEntry): Socket | undefined {
-    if (!isInMemory(this.type, entry)) return undefined
-    this.checkRunning()
-    this.memory!.peek()
-    this.checkNotPostponed()
-    this.memory!.change()
-    return this.peekSocket(entry.id) ?? this.memory!.sockets!.add(entry.id)
   }
 
   postpone(id: string): void {
@@ -105,43 +65,18 @@ export class RunStreams {
     if (this.isPostponed) throw new InvalidValueError('the memory cannot change after later: return from the hook')
   }
 
-  /**
-   * Is called after the handler. It selects the output of the sockets that the run may commit. Taking output is a change of the
-   * memory, so the run then saves it, and a save that fails closes the streams.
-   */
-  selectOutput(): void {
-    const { memory, run } = this
-    // A handler that has left the memory alone takes no parts. Otherwise a refusal of its result would cost the memory.
-    if (!memory?.sockets || !(memory.isChanged || run.kind === 'load' || run.kind === 'save')) return
-    this.#outputs = memory.sockets.select(this.#open)
-    if (this.#outputs.length > 0) memory.change()
-  }
-
-  /** Returns the operations of a handler that has succeeded. `measure` returns the size of the rest of its result. */
-  finish(measure: () => Size): string[] {
-    const { memory, run } = this
+  /** Returns the operations of a handler that has succeeded. */
+  finish(): string[] {
     for (const [id, handle] of this.#handles) if (this.#open.has(id)) handle.saveData()
-    if (run.kind === 'stream_open') this.takeSocket(run.stream!)
-    if (run.stream?.end) memory?.sockets?.delete(run.stream.id)
-    // If each save filled its result, the room's runs would otherwise repeat for ever.
-    const mustSend = run.kind === 'load'
-    if (this.#outputs.length > 0) drain(this.#outputs, this.operations, measure(), mustSend)
     return this.operations.encode()
   }
 
-  #opens(entry: StreamEntry): boolean {
-    return this.run.kind === 'stream_open' && entry === this.run.stream
-  }
-
   #handleOf(entry: StreamEntry): StreamHandle {
-    const handle = this.#handles.get(entry.id) ?? new StreamHandle(this, entry, isInMemory(this.type, entry))
+    const handle = this.#handles.get(entry.id) ?? new StreamHandle(this, entry)
     this.#handles.set(entry.id, handle)
     return handle
   }
 }
-
-/** The socket of a stream that the memory has never had. */
-const closedSocket: StreamSocket = Object.freeze({ readyState: closed, bufferedAmount: 0, send() {}, close() {} })
 
 /** A run's copy of a stream's data, and the JSON from which it was made. */
 interface DataCopy {
@@ -150,26 +85,24 @@ interface DataCopy {
 }
 
 /** The `s` of a hook, and the result of `tx.stream`. */
-class StreamHandle implements Stream, Postponable, HasSocket {
+class StreamHandle implements Stream, Postponable {
   readonly id: string
   readonly name: string
   readonly member: Member
   readonly tab: string
   readonly #streams: RunStreams
   readonly #entry: StreamEntry
-  readonly #isInMemory: boolean
   /** Is set once the handler has used `data`. */
   #data: DataCopy | undefined
   #sends = 0
 
-  constructor(streams: RunStreams, entry: StreamEntry, isInMemory: boolean) {
+  constructor(streams: RunStreams, entry: StreamEntry) {
     this.id = entry.id
     this.name = entry.name
     this.member = memberOf(entry.member)
     this.tab = entry.tab
     this.#streams = streams
     this.#entry = entry
-    this.#isInMemory = isInMemory
   }
 
   get data(): any {
@@ -182,19 +115,12 @@ class StreamHandle implements Stream, Postponable, HasSocket {
   }
 
   get sent(): number {
-    return Number(this.#entry.sent ?? 0) + this.#sends + (this.#streams.peekSocket(this.id)?.messages ?? 0)
-  }
-
-  get socket(): StreamSocket {
-    if (!this.#isInMemory) throw new InvalidValueError(`the stream "${this.name}" has no socket: add inMemory: true`)
-    if (this.#streams.isOpen(this.#entry)) return this.#streams.takeSocket(this.#entry)!
-    return this.#streams.peekSocket(this.id) ?? closedSocket
+    return Number(this.#entry.sent ?? 0) + this.#sends
   }
 
   send(message: unknown): void {
     this.#streams.checkRunning()
     if (!this.#streams.isOpen(this.#entry)) throw new AppError('stream_ended', 'the stream has closed')
-    if (this.#isInMemory) return this.#streams.takeSocket(this.#entry)!.sendMessage(message)
     this.#streams.operations.send(this.id, toPayload(message))
     this.#sends++
   }
@@ -227,8 +153,6 @@ class StreamHandle implements Stream, Postponable, HasSocket {
 
   #closeWith(closing: Closing): void {
     this.#streams.checkRunning()
-    if (!this.#streams.isOpen(this.#entry)) return
-    if (this.#isInMemory) this.#streams.takeSocket(this.#entry)!.closeWith(closing)
-    else this.#streams.operations.close(this.id, closing)
+    if (this.#streams.isOpen(this.#entry)) this.#streams.operations.close(this.id, closing)
   }
 }

@@ -44,29 +44,11 @@ export interface Postponable {
   later(): void
 }
 
-/** What a stream with `inMemory: true` has in its hooks. */
-export interface HasSocket {
-  /** The same object in all hooks of the stream. It is a part of the memory, so reading this property is a use of `tx.memory`. */
-  readonly socket: StreamSocket
-}
-
-/** Stands in for the WebSocket of a server library. Unlike the stream, it also works outside handlers, as in a timer. */
-export interface StreamSocket {
-  /** 1 while the stream is open, 2 after `close`, and 3 once the stream has closed or the memory is dropped. */
-  readonly readyState: 1 | 2 | 3
-  /** The bytes that wait in the app for their commit. */
-  readonly bufferedAmount: number
-  /** Queues text or bytes, and does nothing unless the socket is open. If more than 32 MiB wait, the stream closes with an error. */
-  send(message: string | ArrayBufferLike | ArrayBufferView): void
-  /** Ends the stream cleanly, after the queued messages. The arguments are those of `Stream.close`. */
-  close(status?: number, text?: string): void
-}
-
 /** How a stream has closed. */
 export interface StreamEnd {
   /**
    * `done`: a handler has closed it. `failed`: a hook has thrown, or a handler has called `fail`. `cancelled`: the client has
-   * closed it. `lost`: the client was absent for a minute, the session was restored, or the stream's memory was dropped.
+   * closed it. `lost`: the client was absent for a minute, or the session was restored.
    * `too_slow`: too many messages waited for the client.
    */
   readonly reason: 'done' | 'failed' | 'cancelled' | 'lost' | 'too_slow'
