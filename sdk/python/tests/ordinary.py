@@ -1,7 +1,4 @@
-"""Generates the types that people write, each in two versions of an app, and values of them. A seed fixes both.
-
-testdata/stored_by_0_3.json depends on this module: after a change here, run testdata/store_with_0_3.py.
-"""
+"""Generates the types that people write, each in two versions of an app, and values of them. A seed fixes both."""
 
 import dataclasses
 import enum

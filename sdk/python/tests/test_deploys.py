@@ -1,14 +1,11 @@
-"""Ordinary types and values are accepted and come back the same: through a deploy, its rollback, and from release 0.3.
+"""Ordinary types and values are accepted and come back the same through a deploy and its rollback.
 
 BATON_SEED and BATON_ROUNDS choose other cases.
 """
 
 import dataclasses
-import json
 import os
 from collections import Counter
-from pathlib import Path
-from typing import Any
 
 from ordinary import NEW, OLD, SECRET, Case, describe
 from places import Version
@@ -96,20 +93,3 @@ async def test_values_survive_a_deploy_and_its_rollback():
                 assert "would lose data of another version" in refusal.message, (seed, how)
             await check(new.take_over(old), expected, seed)
     assert outcomes["in place"] == len(SEEDS) > outcomes["copy"] > outcomes["new"]
-
-
-async def test_what_release_0_3_has_stored_is_read_unchanged():
-    for stored in json.loads((Path(__file__).parent / "testdata" / "stored_by_0_3.json").read_text()):
-        case = Case(stored["seed"])
-        app = deploy(case, OLD)
-        app.stored = stored["state"]
-        await app.call(lambda tx: baton.Map("items", Any).set(tx, "key", stored["item"]))
-        await check(app, case.values(OLD), stored["seed"])
-
-        async def rewrite(tx):
-            app.items.set(tx, "key", edit(await app.items.get(tx, "key"), "new"))
-            for name, value in dict(tx.state).items():
-                setattr(tx.state, name, edit(value, "new"))
-
-        await app.call(rewrite)  # nothing in it passes for the data of another version
-        await check(app, {name: edit(value, "new") for name, value in case.values(OLD).items()}, stored["seed"])

@@ -31,7 +31,7 @@ from pydantic import AfterValidator, BaseModel, Field, SecretStr, computed_field
 from test_turns import App, one_node, with_tool
 
 import baton
-from baton.langgraph import _store, idempotency_key
+from baton.langgraph import _store
 from baton.langgraph._serializer import CheckedSerializer
 
 
@@ -73,19 +73,8 @@ class Budget(MessagesState):
     password: Annotated[str, UntrackedValue]
 
 
-@pytest.mark.parametrize("handler", ["this release", "0.3"])
-async def test_untracked_counter_lasts_for_its_run_and_other_values_are_not_stored(handler, monkeypatch):
+async def test_untracked_counter_lasts_for_its_run_and_other_values_are_not_stored():
     seen = []
-    write = _store.write
-
-    async def write_known_fields(source, batch):
-        """In a mixed deploy, an app of 0.3 may handle the write. Its Batch has only these fields."""
-        record = dict.fromkeys(["thread", "ns", "id", "parent", "channels", "body", "run", "steps"], True)
-        known = dict.fromkeys(["pieces", "entries", "defaults", "latest", "claim"], True) | {"record": record}
-        await write(source, _store.Batch(**batch.model_dump(include=known)))
-
-    if handler == "0.3":
-        monkeypatch.setattr(_store, "write", write_known_fields)
 
     def spend(state):
         return {"spent": state.get("spent", 0) + 1, "password": "hunter2"}
@@ -464,45 +453,6 @@ async def test_next_node_of_a_graph_that_a_function_calls_is_skipped_as_in_plain
     app.deploy(make("approve_refund"))
     await app.retry()
     assert await app.run() is None
-
-
-@pytest.mark.parametrize("route", ["edge", "send", "join", "deferred"])
-async def test_only_the_checkpoint_of_an_unfinished_turn_is_held(route):
-    def pay(state):
-        idempotency_key("pay")
-        interrupt("go on?")
-
-    builder = StateGraph(MessagesState).add_node("a", lambda state: None).add_node("b", lambda state: None)
-    builder.add_node(pay, defer=route == "deferred").add_edge(START, "a").add_edge(START, "b")
-    if route == "send":
-        builder.add_conditional_edges("a", lambda state: Send("pay", state))
-    else:
-        builder.add_edge(["a", "b"] if route == "join" else "a", "pay")
-    app = App(builder.compile())
-
-    def held():
-        return [
-            key.split("/")[3]
-            for key, entry in app.session.items(_store.entries).items()
-            if "/hold/" in key and "turn" in entry
-        ]
-
-    async def check_turn():
-        assert await app.run() is None
-        assert held() == (await app.checkpoints())[:1]
-        await app.answer((await app.questions())["go on?"], "yes")
-        assert (await app.run(), held()) == (None, [])
-
-    await app.say("abandoned")
-    await app.start({"messages": ["fork"]}, checkpoint=(await app.checkpoints())[1])
-    await check_turn()
-    await app.start(None, checkpoint=(await app.checkpoints())[1])
-    await check_turn()
-    await app.start(Command(goto=Send("pay", {})))
-    await check_turn()
-    await app.say("edited")
-    await app.edit({"messages": ["more"]})
-    assert (await app.run(), held()) == (None, [])
 
 
 def calling(*names):

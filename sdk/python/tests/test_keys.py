@@ -11,6 +11,7 @@ from langchain.agents import create_agent
 from langchain.agents.middleware import ToolRetryMiddleware
 from langchain_core.messages import AIMessage
 from langchain_core.tools import tool
+from langgraph.constants import START
 from langgraph.func import entrypoint, task
 from langgraph.types import interrupt
 from test_langgraph import in_task
@@ -114,13 +115,35 @@ async def test_retry_of_a_replay_keeps_its_key_without_a_checkpoint():
     assert keys[0] != keys[1] == keys[2]
 
 
+async def test_turn_that_update_state_has_begun_keeps_its_key():
+    keys = []
+
+    def pay(state):
+        keys.append(idempotency_key("pay"))
+        raise KeyError
+
+    async def run(t):
+        def attach():
+            saver = BatonSaver(t)
+            return saver, one_node(pay).copy({"checkpointer": saver})
+
+        saver, graph = attach()
+        await graph.aupdate_state(saver.config, {"messages": ["go"]}, START)
+        for saver, graph in attach(), attach():
+            with pytest.raises(baton.PermanentError):
+                await saver.invoke(graph, None)
+
+    await in_task(run)
+    assert keys[0] == keys[1]
+
+
 async def test_parts_of_a_key():
     async def node(state):
         names = [("a",), ("a", ""), ("a", "b"), ("ab",), ("a", "b", "c"), ("a", "bc"), ("a", 7), ("a", UUID(int=7))]
         assert len({idempotency_key(*name) for name in names}) == len(names)
         assert idempotency_key("a", 7) == idempotency_key("a", "7")
         with pytest.raises(TypeError, match=r'idempotency_key\("refund", order\)'):
-            idempotency_key()
+            idempotency_key("")
         for part in None, 1.5, object(), {"a"}:
             with pytest.raises(TypeError, match="pass an id"):
                 idempotency_key("a", part)

@@ -89,7 +89,7 @@ def test_owner_draws_no_call_from_https_to_http(monkeypatch):
 
 
 @pytest.mark.parametrize(("nodes", "names_owners"), [("http://x", True), ("http://x,http://y", False)])
-def test_one_balancer_or_former_nodes_get_no_probes(monkeypatch, nodes, names_owners):
+def test_one_balancer_or_responses_without_owners_get_no_probes(monkeypatch, nodes, names_owners):
     world = World(monkeypatch, nodes)
     world.names_owners = names_owners
     assert (world.call(ALL * 10), world.probes) == ("x" * 30, [])

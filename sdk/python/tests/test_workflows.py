@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from datetime import date
 
 import pytest
-from peer import connected
 from pydantic import BaseModel
 
 import baton
@@ -678,18 +677,6 @@ async def test_full_journal_ends_the_task():
     await session.call(start)
     await session.run_tasks()
     assert session.pushes[-1].value == "too_many_items"
-
-
-async def test_node_without_steps_gets_none(ran):
-    async def checkout(t):
-        with suppress(Exception):
-            await t.step("a", ran.step("a"))
-
-    s = baton.SessionType("s", ttl=DAY)
-    s.task(checkout)
-    async with connected(s) as peer:
-        await peer.send(peer.task("checkout"))
-        assert ((await peer.receive())["error"]["code"], ran) == ("upgrade_not_final", [])
 
 
 def test_end_of_the_event_loop_is_neither_a_result_of_a_step_nor_a_misuse():

@@ -369,8 +369,6 @@ export class SessionType<T extends Types = Types> {
   readonly beforeHandler: ((tx: Tx<any>) => void) | undefined
 
   constructor(definition: Record<string | symbol, any>) {
-    if (definition.freeMemory !== undefined)
-      throw new TypeError('freeMemory was removed: give the result of memory a method [Symbol.dispose]')
     this.ttlSeconds = definition.ttlSeconds
     this.shape = new StateShape(definition.state ?? {})
     this.stateVersion = definition.stateVersion ?? 0
@@ -446,13 +444,12 @@ export class SessionType<T extends Types = Types> {
   }
 }
 
-// The members of Tx and TaskContext, except for those of workflows, such as `steps`. Sessions of release 0.3 may have a
-// collection of such a name, which then hides the member.
+// The members of Tx and TaskContext.
 const reservedNames = new Set(
   (
     'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
     'memory peekMemory sendSignal members startTask cancelTask expel destroy key attempt idempotencyKey resume emit checkpoint output call ' +
-    'stream streams setListing shortenTTL'
+    'stream streams setListing shortenTTL steps resolve step all commit waitFor sleep hasReached'
   ).split(' '),
 )
 

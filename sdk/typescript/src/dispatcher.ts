@@ -189,13 +189,6 @@ export class Dispatcher {
       this.#fail(run, new Error(`this app does not have the type of the session ${run.session}`))
       return onEnd?.()
     }
-    if ((run.state_version ?? 0) !== type.stateVersion) {
-      this.#fail(
-        run,
-        new Error('this node does not know state versions: upgrade all nodes before you set stateVersion'),
-      )
-      return onEnd?.()
-    }
     if (isLogin(run)) return void this.#executeLogin(type, run, cancellation).then(onEnd)
     runHandler(
       type,

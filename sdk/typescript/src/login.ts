@@ -62,7 +62,7 @@ export function loginHooksOf({
   }
   if (authorizeOpen && !authorize)
     throw new TypeError('authorizeOpen needs authorize, which admits the user to the new session')
-  const taken = authorize && ['id', 'user', 'opener'].find(name => name in collections)
+  const taken = authorize && ['id', 'user', 'claims', 'opener'].find(name => name in collections)
   if (taken) throw new TypeError(`"${taken}" is a member of the argument of authorize: rename the collection`)
   return { authorize, authorizeOpen }
 }
@@ -100,8 +100,6 @@ export async function runLogin(
         return (state ??= type.shape.createObject(new Draft(toState(run.state!))))
       },
     }
-  // A collection with the name claims takes the place of the token's claims.
-  if ('claims' in type.collections) delete (login as { claims?: Claims }).claims
   addCollections(login, type.collections, {
     edit() {
       throw new TypeError('authorize cannot change the session')

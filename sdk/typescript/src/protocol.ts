@@ -45,7 +45,6 @@ interface Work {
   epoch?: string
   request?: string
   traceparent?: string
-  state_version?: number
 }
 
 /** Returns undefined for an empty input, so that default parameters apply. A message has null for it. */
@@ -55,7 +54,7 @@ export function inputOf(work: Pick<Work, 'input' | 'null_input'>): unknown {
 
 export interface RunMessage extends Work {
   type: 'run'
-  /** The size of the session's collections, if its type has memory. A node of 0.3 does not send it. */
+  /** The size of the session's collections, if its type has memory. */
   item_bytes?: number
   kind:
     | 'call'
@@ -107,7 +106,7 @@ export interface TaskMessage extends Work {
   checkpoint?: unknown
   suspect?: boolean
   isolate?: boolean
-  /** The first page of the task's outcomes, by key. A node of 0.3 does not send it. */
+  /** The first page of the task's outcomes, by key. */
   finished?: Record<string, JournalEntry>
   /** The names of the steps and waits that earlier attempts have reached. */
   reached?: string[]

@@ -21,7 +21,6 @@ export class Workflow {
 
   /** The outcomes that the node has sent, by key. Each is used once, so a repeated name reaches the node. */
   readonly #outcomes: Map<string, JournalEntry>
-  readonly #nodeHasSteps: boolean
   #usesSteps: boolean
   /** The first key of the step, group or wait that has not ended. */
   #present: string | undefined
@@ -37,7 +36,6 @@ export class Workflow {
     this.attempt = task.attempt
     this.resume = task.checkpoint
     this.#outcomes = new Map(Object.entries(task.finished ?? {}))
-    this.#nodeHasSteps = task.finished !== undefined
     this.#usesSteps = this.#outcomes.size > 0
   }
 
@@ -137,10 +135,6 @@ export class Workflow {
 
   /** Resolves to `convert` of the outcomes of the keys. `obtain` gets the outcomes from the node, if any is missing. */
   #request<T>(keys: string[], obtain: () => Promise<unknown>, convert: (outcomes: JournalEntry[]) => T): Promise<T> {
-    if (!this.#nodeHasSteps)
-      throw new AppError('upgrade_not_final', 'this node does not know steps: upgrade all nodes before you use them', {
-        permanent: true,
-      })
     this.#usesSteps = true
     if (this.#present !== undefined) {
       this.#reportOverlap(keys[0]!)

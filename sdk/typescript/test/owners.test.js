@@ -74,14 +74,14 @@ test('an owner draws no call from https to http', async t => {
   assert.equal(await world.call(['b:1'], 20), 'a'.repeat(20))
 })
 
-test('one balancer, or nodes of 0.3, get no probes', async t => {
+test('one balancer, or responses that name no owner, get no probes', async t => {
   const balanced = start(t, 'http://x')
   balanced.nodeAt = () => 'abc'[balanced.calls.length % 3]
   assert.equal(await balanced.call(all, 10), 'x'.repeat(30))
-  const former = start(t)
-  former.hints = false
-  assert.equal(await former.call(all, 10), 'a'.repeat(30))
-  assert.deepEqual([...balanced.probes, ...former.probes], [])
+  const unnamed = start(t)
+  unnamed.hints = false
+  assert.equal(await unnamed.call(all, 10), 'a'.repeat(30))
+  assert.deepEqual([...balanced.probes, ...unnamed.probes], [])
 })
 
 test('the owners of only so many sessions are kept', async () => {

@@ -7,7 +7,7 @@ import { accept, ATTACH, net, pass, settled, until } from './fake-nodes.js'
 
 const [FOLLOW, FOLLOW_ACK] = [25, 26]
 const { codes } = JSON.parse(readFileSync(new URL('../../../docs/protocol.json', import.meta.url)))
-const attached = (epoch, servesFollow = true) => ({ 2: { 2: epoch, 4: { 1: 'a' }, 30: '0-2a-7', 44: servesFollow } })
+const attached = epoch => ({ 2: { 2: epoch, 4: { 1: 'a' }, 30: '0-2a-7' } })
 const reply = (id, json) => ({ 25: { 1: id, 4: json, 5: `hash of ${json}` } })
 const failure = (id, code, last) => ({ 25: { 1: id, 2: codes[code], 3: code, 5: `hash of ${code}`, 6: last } })
 const next = async loop => (await settled(loop.next())).value
@@ -37,14 +37,6 @@ async function begin(options) {
   await owner.receive(FOLLOW_ACK)
   return { loop, owner }
 }
-
-test('a node of release 0.3 gives a clear error, and gets no frame that it does not know', async () => {
-  const refused = assert.rejects(session.follow('look').next(), { code: 'wrong_version', message: /upgrade the nodes/ })
-  const owner = await accept(ATTACH)
-  owner.send(attached(5, false))
-  await settled(refused)
-  assert.deepEqual(owner.frames, [])
-})
 
 test('a slow loop gets only the latest reply, and never the same twice', async () => {
   const { loop, owner } = await begin()

@@ -735,7 +735,6 @@ test('an error in a watcher is reported, and the client goes on', async t => {
       .then(f)
       .catch(e => errors.push(e.name)),
   )
-  assert.throws(() => (session.onstate = () => {}), /use session.watch/)
   session.watch(state => state.node.toUpperCase())
   a.socket.drop()
   ;(await accept(ATTACH)).send(attached('b', 6))

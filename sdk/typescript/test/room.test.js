@@ -296,7 +296,6 @@ test('each memory is freed once, when nothing uses it any more', async t => {
   assert.ok(!lines.some(line => line.includes('has lost')), 'a closed session loses nothing')
   await app.close()
   assert.deepEqual(freed, [6, 5, 9])
-  assert.throws(() => counter([], { freeMemory() {} }), /Symbol.dispose/)
 })
 
 /** A list, and a memory that is built from its first page. */

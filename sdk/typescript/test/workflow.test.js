@@ -390,13 +390,13 @@ test('a resolve counts once in a handler that runs again, and one that is refuse
   const room = defineSession({
     ttlSeconds: 3600,
     state: { answers: 0, result: null },
-    collections: { steps: list() }, // hides tx.steps
+    collections: { waits: list() },
     memory: async view => ({ answers: view.state.answers }),
     saveMemory: tx => (tx.state.answers = tx.memory.answers),
     calls: {
       start: tx => tx.startTask('flow'),
       answer(tx, wait) {
-        tx.resolve('flow', wait, tx.steps.append(wait))
+        tx.resolve('flow', wait, tx.waits.append(wait))
         return ++tx.memory.answers // the first use builds the memory, and the handler runs again
       },
     },
@@ -536,12 +536,7 @@ test('a full journal ends the task', async t => {
   assert.equal(error.code, 'too_many_items')
 })
 
-test('a node of release 0.3 gets no step', async t => {
-  const { peer } = await connectApp(
-    t,
-    typeWith(t => t.step('a', () => {})),
-  )
-  peer.send({ type: 'task', id: 1, session: 's:1', name: 'flow', attempt: 1 })
-  const { type, error } = await peer.receive()
-  assert.deepEqual([type, error.code, error.permanent], ['result', 'upgrade_not_final', true])
+test('a collection cannot hide a method of workflows', () => {
+  for (const name of ['steps', 'resolve', 'step', 'all', 'commit', 'waitFor', 'sleep', 'hasReached'])
+    assert.throws(() => defineSession({ ttlSeconds: 3600, collections: { [name]: list() } }), /rename the collection/)
 })

@@ -99,7 +99,7 @@ class UserAccess(Access):
         self._add_headers(request, token)
 
     def note_admission(self, response: httpx.Response) -> None:
-        if tag := response.headers.get(_IDENTITY_TAG):  # a node of 0.3 sends none
+        if tag := response.headers.get(_IDENTITY_TAG):
             with self._lock:
                 self._identity_tag = self._identity_tag or tag
             if tag != self._identity_tag:  # two first requests have had the tokens of different users

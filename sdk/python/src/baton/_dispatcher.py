@@ -113,10 +113,6 @@ class Dispatcher:
         state = None
         try:
             definition = self._runtime.definitions[work["session"].partition(":")[0]]
-            if work.get("state_version", 0) != definition.state_version:
-                raise RuntimeError(
-                    "this node does not know state versions: upgrade all nodes before you set state_version"
-                )
             if work["type"] == "task":
                 result = await run_attempt(definition, work, exchange)
             elif work["kind"] in LOGIN_KINDS:

@@ -78,7 +78,6 @@ class Workflow:
         self._ledger = ledger
         self._is_loop_ending = is_loop_ending
         self._owner = asyncio.current_task()
-        self._node_has_steps = "finished" in task
         #: The names of the steps and waits that earlier attempts have reached.
         self.reached: frozenset[str] = frozenset(task.pop("reached", ()))
         #: The outcomes that the task has not used yet, by key. So the node sees a request for a name that is repeated.
@@ -141,8 +140,6 @@ class Workflow:
         if self._exchange.cancelled or self._failure or self._is_loop_ending():
             raise asyncio.CancelledError
         self._exchange.check_open()
-        if not self._node_has_steps:
-            self._fail(AppError("upgrade_not_final", "this node does not know steps: upgrade all nodes first"))
         if self._overlap:
             await self._report("overlap", self._overlap)
         self._check_awaited(keys[0])

@@ -28,11 +28,7 @@ FAULTS = {
     "steps-granted-again": ("_runs.py", "if self.is_repeated and limit and", "if False and"),
     "counters-granted-again": ("_checkpoints.py", "saved.pending_writes.extend(writes)", "pass"),
     "unknown-error-retried": ("_failures.py", "return any(isinstance(cause,", "return True or any(isinstance(cause,"),
-    "stopped-input-lost": (
-        "_agent.py",
-        "await _Input.save(tx, thread, work, await _find_latest_id(tx, thread))",
-        "pass",
-    ),
+    "stopped-input-lost": ("_agent.py", "await _Input.save(tx, thread, work)", "pass"),
     "edit-applied-twice": ("_agent.py", "if unsaved:", "if True:"),
 }
 

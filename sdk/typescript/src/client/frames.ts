@@ -148,7 +148,6 @@ const serverFrames = {
     lastPush: m.text(30),
     tab: m.text(41),
     identityTag: m.text(43),
-    servesFollow: m.number(44) > 0,
   }),
   3: (m: Message) => ({ kind: 'redirect' as const, owner: node(m.messages(1)[0]) }),
   4: (m: Message) => ({

@@ -38,7 +38,7 @@ export class Login {
 
   /**
    * Notes the tag with which a node has admitted the client, and ends the login if it is not the first tag. That happens if two
-   * first attempts have had the tokens of different users. A node of 0.3 sends no tag.
+   * first attempts have had the tokens of different users.
    */
   noteAdmission(tag: string | null): void {
     if (tag && tag !== (this.identityTag ??= tag)) this.endForOtherUser()

@@ -1,6 +1,6 @@
 import { Attachment } from './attachment.js'
 import { toHex } from './bytes.js'
-import { BatonError, errorOf } from './errors.js'
+import { errorOf } from './errors.js'
 import type { Fields, Frame } from './frames.js'
 import type { Channel } from './socket.js'
 import { Pause } from './time.js'
@@ -78,10 +78,6 @@ export class QueryFollower extends Attachment {
   protected served(): void {
     const channel = this.unfrozen
     if (!channel) return
-    if (!this.attached!.servesFollow) {
-      const message = "the session's owner runs release 0.3, which cannot follow a query: upgrade the nodes"
-      return this.end(new BatonError('wrong_version', message))
-    }
     for (const query of this.#queries.values()) {
       const { id, method, payload, latest } = query
       if (query.channel !== channel) channel.send('follow', { id, method, payload, hash: latest?.hash })

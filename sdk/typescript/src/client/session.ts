@@ -143,15 +143,6 @@ export class Session<T extends AnyType = AnyType> {
   #page: Page | undefined
   #state: State = { is: 'idle' }
 
-  // JavaScript would accept the former property, and never call it.
-  static {
-    Object.defineProperty(this.prototype, 'onstate', {
-      set() {
-        throw new TypeError('onstate was removed: use session.watch(state => …)')
-      },
-    })
-  }
-
   /** With neither an API token nor a ticket, the handle is a login if the client has credentials. */
   constructor(shared: Shared, id: string, access: { token?: string; ticket?: string; open?: boolean }) {
     pathSegment(id)

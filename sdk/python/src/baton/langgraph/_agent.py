@@ -19,7 +19,7 @@ from langgraph.types import Command
 
 from baton import AppError, Outcome, Reader, SessionType, Task, Tx, View
 
-from . import _edits, _failures, _holds
+from . import _edits, _failures
 from . import _store as store
 from ._checkpoints import STATE_BYTES_MAX
 from ._deltas import has_deltas
@@ -71,7 +71,7 @@ class _Work:
     value: tuple[str, str] | None = None
     checkpoint: str | None = None
     keep: int = 1
-    #: The name of the turn that it begins. Release 0.3 leaves it out. For `retry`, the type of the value has it.
+    #: The name of the turn that it begins.
     turn: str | None = None
 
 
@@ -103,12 +103,11 @@ class _Input:
     """The input of a run, which is kept so that `retry` has it if the run ends before its first checkpoint."""
 
     @staticmethod
-    async def save(source: Reader, thread: str, work: _Work, latest: str) -> None:
-        """Holds the input for the turn of the work. `latest` is the id of the thread's latest checkpoint."""
-        assert work.value and work.turn
-        type, data = work.value
-        entry = {"value": [_holds.hold_input(type, work.turn), data], "checkpoint": work.checkpoint, "latest": latest}
-        await store.write(source, store.Batch(entries={store.input_key(thread): entry}))
+    async def save(tx: Tx[Any], thread: str, work: _Work) -> None:
+        assert work.value
+        latest = await _find_latest_id(tx, thread)
+        entry = {"value": list(work.value), "checkpoint": work.checkpoint, "turn": work.turn, "latest": latest}
+        store.entries.set(tx, store.input_key(thread), entry)
 
     @staticmethod
     async def read(tx: Tx[Any], thread: str) -> _Work | None:
@@ -116,7 +115,7 @@ class _Input:
         entry = await store.entries.get(tx, store.input_key(thread))
         if not entry or entry["latest"] != await _find_latest_id(tx, thread):
             return None
-        return _Work("start", (entry["value"][0], entry["value"][1]), entry["checkpoint"])
+        return _Work("start", (entry["value"][0], entry["value"][1]), entry["checkpoint"], turn=entry["turn"])
 
     @staticmethod
     def delete(tx: Tx[Any], thread: str) -> None:
@@ -201,7 +200,7 @@ class Agent:
         if isinstance(input, Command) or (input is None and not checkpoint):
             _Input.delete(tx, thread)
         else:
-            await _Input.save(tx, thread, work, await _find_latest_id(tx, thread))
+            await _Input.save(tx, thread, work)
 
     async def answer(self, tx: Tx[Any], id: str, value: Any, *, thread: str = DEFAULT_THREAD) -> None:
         """Saves the answer to an open question and continues, or raises the AppError `no_question`. Other answers may still be running."""
@@ -349,9 +348,8 @@ class Agent:
         try:
             value = None
             if work.value:
-                type, turn = _holds.split_input(work.value[0])
-                value = serde.loads_typed((type, base64.b64decode(work.value[1])))
-                work.turn = work.turn or turn
+                type, data = work.value
+                value = serde.loads_typed((type, base64.b64decode(data)))
             if work.kind == "delete":
                 await saver.adelete_thread(t.key)
             elif work.kind == "prune":
@@ -370,9 +368,8 @@ class Agent:
             graph = self._attach(saver)
             config = _select(t.key, work.checkpoint)
             options = {"context": await self._context(t)} if self._context else {}
-            turn = await _name_turn(t, work, input) if work.turn is None else work.turn
             input = await close_tool_calls(graph, config, input)
-            async with aclosing(saver.stream_outputs(graph, input, config, turn, options)) as outputs:
+            async with aclosing(saver.stream_outputs(graph, input, config, work.turn, options)) as outputs:
                 async for item, node in outputs:
                     if (shown := self._show(item, node)) is not None:
                         await t.emit(mend_text(shown))
@@ -393,19 +390,6 @@ class Agent:
         if unsaved:
             await _edits.edit(saver, self._graph, _select(t.key), update)
         await saver.aprune([t.key])
-
-
-async def _name_turn(t: Task[Any], work: _Work, input: Any) -> str | None:
-    """Returns the name of the turn for work that has none, as when an app of release 0.3 has handled `start`."""
-    if work.kind != "start":
-        return None
-    # Only in a replay did release 0.3 give out keys before its first write, which would show that it has run.
-    if input is None and work.checkpoint:
-        return ""
-    work.turn = store.digest(t.idempotency_key)
-    if entry := await store.entries.get(t, store.input_key(t.key)):
-        await _Input.save(t, t.key, work, entry["latest"])
-    return work.turn
 
 
 def _check_show(show: Callable[..., Any]) -> None:

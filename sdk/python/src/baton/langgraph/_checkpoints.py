@@ -23,9 +23,8 @@ from langgraph.constants import START
 
 from baton import AppError, PermanentError, Reader, Task, Tx
 
-from . import _holds
 from . import _store as store
-from ._blobs import Loader, Version, Writer, size_of
+from ._blobs import Loader, Version, size_of
 from ._commits import Commits
 from ._deltas import read_history
 from ._prune import prune
@@ -33,7 +32,7 @@ from ._questions import as_list
 from ._refusals import STATEFUL_SUBGRAPH, TRIGGER
 from ._runs import Progress, run_key
 from ._serializer import CheckedSerializer
-from ._store import ASKED, COMMAND_TASK, COUNTERS, GIVEN, RESULT, TAKEN, Blob, Record, Writes, digest, place, to_config
+from ._store import ASKED, COMMAND_TASK, GIVEN, RESULT, TAKEN, Blob, Record, Writes, digest, place, to_config
 from ._watcher import Watcher
 
 T = TypeVar("T")
@@ -128,7 +127,6 @@ class Checkpoints(BaseCheckpointSaver[str]):
         commits = self._commits
         progress = self._runs.get(thread)
         is_step = metadata.get("source") == "loop"
-        is_unfinished = _holds.has_next_step(checkpoint)
         if is_step and (watcher := self._watchers.get(thread)):
             watcher.check_step(ns)
         counters = {
@@ -166,16 +164,9 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 parent=parent,
                 channels=list(values),
                 body=(await writer.add(body)).blob,
+                counters=counters,
             )
             writer.batch.record = record
-            if not ns:
-                await self._move_hold(writer, record, is_unfinished=is_unfinished)
-            if progress and counters:
-                empty = await writer.add(self._checked.dumps_typed([]))
-                key = f"{store.writes_prefix(thread, ns, record.id)}{COMMAND_TASK}/{COUNTERS}"
-                writer.batch.entries[key] = store.to_entry(
-                    Writes(**vars(empty.blob), counters=counters, run=progress.key)
-                )
             if (thread, ns) in commits.latest:
                 writer.batch.latest = commits.latest[thread, ns]
                 commits.latest[thread, ns] = record.id
@@ -337,23 +328,6 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 permanent=True,
             )
 
-    async def _move_hold(self, writer: Writer, record: Record, *, is_unfinished: bool) -> None:
-        """Releases the checkpoints that a new one supersedes, and holds the new one if its turn goes on."""
-        thread = record.thread
-        progress = self._runs.get(thread)
-        superseded = [record.parent] if record.parent else []
-        if not (progress and progress.run.advanced):  # it may begin a fork
-            latest = await store.find_latest(self._source, thread, "")
-            superseded += [latest.id] if latest and latest.id != record.parent else []
-        turn = progress.turn if progress else ""
-        for id in superseded:
-            if holder := await _holds.find(self._source, thread, id):
-                await _holds.release(writer, self._checked, thread, id)
-                if not progress:  # update_state passes the turn on
-                    turn = turn or holder
-        if turn and is_unfinished:
-            _holds.add(writer, thread, record.id, turn)
-
     async def _continue_run(self, config: RunnableConfig, record: Record, saved: CheckpointTuple) -> None:
         """Gives a graph that has loaded a checkpoint the steps and the counters of the run's earlier attempts."""
         progress = self._runs[record.thread]
@@ -362,11 +336,12 @@ class Checkpoints(BaseCheckpointSaver[str]):
             watcher.check_checkpoint(saved)
         if not progress.is_repeated or ns in progress.steps:
             return
+        writes: list[tuple[str, str, Any]] = []
         if record.run == progress.key:
             progress.check_steps(record.steps, config)
             progress.steps[ns] = record.steps
-        # A checkpoint cannot fill an untracked channel, but the update of a Command can. Its task sorts first.
-        writes: list[tuple[str, str, Any]] = []
+            # A checkpoint cannot fill an untracked channel, but the update of a Command can.
+            writes += [(COMMAND_TASK, channel, value) for channel, value in record.counters.items()]
         for task, slots in (await store.find_writes(self._source, record.thread, ns, record.id)).items():
             for slot in slots.values():
                 if slot.run == progress.key:

@@ -27,13 +27,12 @@ class Commits:
         self._writers: dict[str, str] = {}
         self._failure: BaseException | None = None
 
-    async def observe(self, thread: str) -> str:
-        """Is called before a thread is read, and returns its turn. Later writes fail if another saver writes after this call."""
+    async def observe(self, thread: str) -> None:
+        """Is called before a thread is read. Later writes fail if another saver writes after this call."""
         writer = await store.find_writer(self._loader.source, thread)
         if self._writers.get(thread, writer) != writer:
             self.forget(thread)
         self._writers[thread] = writer
-        return store.turn_of(writer)
 
     def forget(self, thread: str) -> None:
         """Is called when parts of a thread may have been deleted."""

@@ -4,12 +4,12 @@ import hashlib
 import json
 from uuid import UUID
 
-from baton import AppError, PermanentError
+from baton import PermanentError
 
 from . import _watcher
 
 
-def idempotency_key(effect: str = "", *parts: str | int | UUID) -> str:
+def idempotency_key(effect: str, *parts: str | int | UUID) -> str:
     """Returns the key of one effect in the running turn, as in `idempotency_key("refund", order)`.
 
     A turn begins with an input or a fork, and includes its answers and its retries. Equal arguments give one key
@@ -18,13 +18,10 @@ def idempotency_key(effect: str = "", *parts: str | int | UUID) -> str:
 
     The key has 32 hexadecimal digits. Parts count by their text, so 7 and "7" give the same key.
 
-    Raises TypeError without the name of an effect, and PermanentError outside a graph that Baton runs. In a turn that
-    release 0.3 has worked on, it raises the AppError `old_turn`, and the run fails even if you catch that error.
+    Raises TypeError without the name of an effect, and PermanentError outside a graph that Baton runs.
     """
     if not isinstance(effect, str) or not effect:
-        raise TypeError(
-            'name the effect and what it acts on, and do not await the key: idempotency_key("refund", order)'
-        )
+        raise TypeError('name the effect and what it acts on: idempotency_key("refund", order)')
     texts = [_format_part(part) for part in parts]
     watcher = _watcher.current.get()
     if watcher is None:
@@ -32,15 +29,6 @@ def idempotency_key(effect: str = "", *parts: str | int | UUID) -> str:
             "only a graph in a task has idempotency keys: run it with an Agent, or with invoke, stream or begin of a"
             " BatonSaver"
         )
-    if not watcher.turn:
-        watcher.failure = AppError(
-            "old_turn",
-            f"release 0.3 has worked on this turn, and may have had the effect {effect!r} under another key:"
-            " finish the turn with the former app, or check the effect and begin a new turn with a new input",
-            permanent=True,
-        )
-        raise watcher.failure
-    watcher.may_have_keys = True
     return hashlib.sha256(json.dumps([watcher.turn, effect, *texts]).encode()).hexdigest()[:32]
 
 

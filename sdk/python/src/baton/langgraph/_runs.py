@@ -11,7 +11,7 @@ from ._store import digest
 
 @dataclasses.dataclass
 class Run:
-    """A task's run of a graph. It is stored with the writes that advance it. The former release rejects new fields."""
+    """A task's run of a graph. It is stored with the writes that advance it."""
 
     #: The checkpoint from which it has begun, or "".
     base: str
@@ -33,8 +33,6 @@ class Progress:
         self.run = run
         #: An earlier attempt has saved something.
         self.is_repeated = is_repeated
-        #: The name of the run's turn. It is empty if release 0.3 has worked on the turn.
-        self.turn = ""
         #: The number of checkpoints that the run has saved for the present call of a graph, by namespace.
         self.steps: dict[str, int] = {}
         #: The latest value of each untracked counter, by namespace.

@@ -15,7 +15,7 @@ from langgraph.types import Command
 
 from baton import AppError, PermanentError, Reader, Task
 
-from . import _failures, _holds, _watcher
+from . import _failures, _watcher
 from . import _store as store
 from ._checkpoints import STATE_BYTES_MAX, Checkpoints
 from ._messages import Event, Graph, name_node, read_added
@@ -90,9 +90,7 @@ class BatonSaver(Checkpoints):
         progress, config = await self._find_run(config)
         input, config, watcher = await self._prepare(progress, graph, input, config)
         with self._running(config), watcher.watching():
-            result = await graph.ainvoke(input, config, **{**options, "durability": "sync"})
-        await self._release_keyless_turn(config, watcher)
-        return result
+            return await graph.ainvoke(input, config, **{**options, "durability": "sync"})
 
     async def stream(
         self, graph: Graph, input: Any, config: RunnableConfig | None = None, **options: Any
@@ -169,14 +167,13 @@ class BatonSaver(Checkpoints):
         key = run_key(thread, self._source.idempotency_key, next(self._numbers))
         await self._commits.observe(thread)
         self._watchers.pop(thread, None)
-        saved = await store.entries.get(self._source, key) or {}
-        is_repeated = bool(saved) and _holds.RUN_FIELD not in saved
-        if is_repeated:
+        saved = await store.entries.get(self._source, key)
+        if saved:
             run = Run(**saved)
         else:
             latest = None if id else await store.find_latest(self._source, thread, "")
             run = Run(latest.id if latest else id or "")
-        progress = self._runs[thread] = Progress(key, run, is_repeated=is_repeated)
+        progress = self._runs[thread] = Progress(key, run, is_repeated=bool(saved))
         if run.advanced:
             config["configurable"].pop("checkpoint_id", None)
         return progress, config
@@ -186,23 +183,17 @@ class BatonSaver(Checkpoints):
     ) -> tuple[Any, RunnableConfig, Watcher]:
         """Returns the arguments of the graph, and what must follow it."""
         thread = place(config)[0]
-        turn = await self._find_turn(progress, input, config, digest(progress.key) if new_turn is None else new_turn)
-        progress.turn = turn
+        turn = await self._find_turn(progress, input, config, new_turn or digest(progress.key))
         input = await self._take_input(progress, input, config)
         continues = is_continuation(input)
         # At a selected checkpoint, LangGraph begins the subgraphs anew, so their nodes get other tasks.
         questions = await self._read_questions(config) if continues and not place(config)[2] else None
         watcher = self._watchers[thread] = Watcher(
-            turn and f"{self._source.session} {turn}",
+            f"{self._source.session} {turn}",
             questions.askers if questions else {},
             questions.unapproved if questions else set(),
             graph if continues else None,
         )
-        if turn and continues:
-            watcher.may_have_keys = await self._hold(turn, input, config)
-        if turn and not progress.is_repeated and not (continues and progress.run.base):
-            async with self._commits.writing(thread, claims=False) as writer:
-                writer.batch.entries[progress.key] = {**dataclasses.asdict(progress.run), _holds.RUN_FIELD: True}
         id = await self._make_thread_id(thread)
         return input, {**config, "configurable": {**config["configurable"], "thread_id": id}}, watcher
 
@@ -215,32 +206,10 @@ class BatonSaver(Checkpoints):
         if progress.is_repeated or continues:
             if turn := store.turn_of(await store.find_writer(self._source, thread)):
                 return turn
-            # If the hold is intact, release 0.3 has only saved an answer or pruned the thread.
-            new_turn = await _holds.find(self._source, thread, latest.id) if latest else ""
+            if latest:  # no run has saved it, as after update_state; a retry must find the same name
+                new_turn = digest(latest.id)
         self._commits.new_turns[thread] = new_turn
         return new_turn
-
-    async def _hold(self, turn: str, input: Command[Any] | None, config: RunnableConfig) -> bool:
-        """Holds the checkpoint from which a run continues. Returns whether the turn may have had keys before."""
-        record = await self._find_record(config)
-        if not record or record.ns:
-            return False
-        if await _holds.find(self._source, record.thread, record.id):
-            return True
-        saved = await self._load(record, *await self._load_body(record))
-        is_unfinished = _holds.has_next_step(saved.checkpoint)
-        if is_unfinished or (input and input.goto):
-            async with self._commits.writing(record.thread, claims=False) as writer:
-                _holds.add(writer, record.thread, record.id, turn)
-        return not is_unfinished  # a Command takes up a turn that has ended
-
-    async def _release_keyless_turn(self, config: RunnableConfig, watcher: Watcher) -> None:
-        """Lets release 0.3 continue a turn that waits for an answer, and has had no key."""
-        thread = self._place(config)[0]
-        if watcher.turn and not watcher.may_have_keys and self._runs[thread].is_asking:
-            if latest := await store.find_latest(self._source, thread, ""):
-                async with self._commits.writing(thread) as writer:
-                    await _holds.release(writer, self._checked, thread, latest.id)
 
     async def _make_thread_id(self, thread: str) -> str:
         """Returns the id of a thread in the cluster. A later session with the same id has another salt."""
@@ -305,7 +274,6 @@ class BatonSaver(Checkpoints):
                     if item is _END:
                         break
                     yield item
-        await self._release_keyless_turn(config, watcher)
 
     @contextmanager
     def _running(self, config: RunnableConfig) -> Iterator[None]:

@@ -5,7 +5,7 @@ All keys begin with a hash of their thread, THREAD. NS is a hash of a namespace.
     checkpoints  THREAD/NS/RANK                   a Record; RANK falls with each commit
     entries      THREAD/id/ID/NS                  the number of that checkpoint's commit
                  THREAD/value/NS/HASH             the Blob of a channel in one version
-                 THREAD/write/NS/ID/TASK/SLOT     the Writes of a node, or a hold; see _holds
+                 THREAD/write/NS/ID/TASK/SLOT     the Writes of a node
                  THREAD/run/KEY                   the progress of a task's run of the graph; see _runs
                  THREAD/writer                    the token of the saver that has written last, with the turn; see Claim
                  THREAD/agent                     what an Agent is doing, and how its last task has ended
@@ -15,8 +15,6 @@ All keys begin with a hash of their thread, THREAD. NS is a hash of a namespace.
 
 Two entries belong to no thread: `commits` is the number of the session's last commit, and `salt` is a random UUID, from
 which the ids derive that the graphs get for their threads.
-
-The former release reads these maps too. It ignores the keys and fields that it does not know, except in a run's entry.
 """
 
 import base64
@@ -41,10 +39,6 @@ SALT = "salt"
 COMMAND_TASK = "00000000-0000-0000-0000-000000000000"
 #: The slots of a node's result, of its questions, of the answers that it has taken, and of those that it was given.
 RESULT, ASKED, TAKEN, GIVEN = "0", "3", "4", "given"
-#: The slot of COMMAND_TASK with the untracked counters of a checkpoint. Release 0.3 would drop them from a Record.
-COUNTERS = "counters"
-#: The task to which a hold is attributed.
-HOLD_TASK = "hold"
 #: Begins the token of a saver that prunes.
 PRUNER = "cut."
 
@@ -70,11 +64,9 @@ class Writes(Blob):
     taken: int | None = None
     #: For questions: the namespace, checkpoint and task that have asked, by the id of the interrupt. That may be within a subgraph.
     askers: dict[str, tuple[str, str, str]] = {}
-    #: The untracked counters of a result or a checkpoint, and the key of the run in which they count.
+    #: The untracked counters of a result, and the key of the run in which they count.
     counters: dict[str, Any] = {}
     run: str = ""
-    #: For a hold: the name of its turn.
-    turn: str = ""
 
 
 class Record(BaseModel):
@@ -89,14 +81,14 @@ class Record(BaseModel):
     #: The key of the run that has saved it, and how many checkpoints that run had then saved for this call of the graph.
     run: str = ""
     steps: int = 0
+    #: The untracked counters, which count in that run.
+    counters: dict[str, Any] = {}
 
 
 class Claim(BaseModel):
     """Makes a saver the writer of a thread. A saver relies on what it has read, so it must not write after another one has.
 
-    A token ends with a slash and the name of the thread's turn, which each writer passes on. Release 0.3 does not: any of
-    its writes takes the name away, also after a rollback. So a turn without a name may have had effects under other keys,
-    unless a hold has kept 0.3 from running it.
+    A token ends with a slash and the name of the thread's turn, which each writer passes on.
     """
 
     thread: str
@@ -230,8 +222,7 @@ async def find_writes(source: Reader, thread: str, ns: str, id: str) -> dict[str
     prefix = writes_prefix(thread, ns, id)
     async for key, entry in scan(source, entries, prefix):
         task, _, slot = key.removeprefix(prefix).rpartition("/")
-        if task != HOLD_TASK:
-            tasks.setdefault(task, {})[slot] = Writes(**entry)
+        tasks.setdefault(task, {})[slot] = Writes(**entry)
     return tasks
 
 

@@ -28,9 +28,9 @@ class _Node(NamedTuple):
 class Watcher(BaseCallbackHandler):
     """Follows one attempt at running a graph through LangChain's callbacks, which reach subgraphs at any depth.
 
-    LangGraph goes on as if nothing had happened after a node was cancelled, after the node that an answer is for has
-    left the graph or no longer asks for a withheld approval, and after a middleware has caught the refusal of a key. So the saver calls the
-    `check` methods before it saves any progress. A run that fails there leaves its thread at the step that went wrong.
+    LangGraph goes on as if nothing had happened after a node was cancelled, and after the node that an answer is for has
+    left the graph or no longer asks for a withheld approval. So the saver calls the `check` methods before it saves any
+    progress. A run that fails there leaves its thread at the step that went wrong.
     """
 
     run_inline = True
@@ -38,10 +38,8 @@ class Watcher(BaseCallbackHandler):
     ignore_chat_model = True
 
     def __init__(self, turn: str, askers: dict[str, str], unapproved: set[str], continued: Graph | None) -> None:
-        #: Identifies the turn in the cluster. It is empty if release 0.3 has worked on the turn.
+        #: Identifies the turn in the cluster.
         self.turn = turn
-        #: The turn may have got an idempotency key, in this attempt or before.
-        self.may_have_keys = False
         #: Ends the run at its next check.
         self.failure: Exception | None = None
         #: The counters among the updates of each node that has ended, by task, until the saver takes them.

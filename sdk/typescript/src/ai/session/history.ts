@@ -1,7 +1,7 @@
 // Reads a chat's messages, and adds to them.
 import type { UIMessage } from 'ai'
 import type { ListReader, TaskOutput } from '../../index.js'
-import { type OpenCall, trackAll } from '../calls.js'
+import { trackAll } from '../calls.js'
 import type { Chunk, Entry, Progress } from '../chunks.js'
 import type { HasFiles } from '../files.js'
 import { attachFiles } from './files.js'
@@ -32,7 +32,7 @@ export async function addMessage(
     state.titleFrom = state.last
   }
   await addContent(tx, [first])
-  setOpenCalls(tx, [])
+  state.openCalls = []
 }
 
 export async function changeEntry(tx: ChatTx, number: number, fields: Partial<Entry>): Promise<void> {
@@ -50,12 +50,7 @@ export async function addChunks(tx: ChatTx, chunks: readonly Chunk[]): Promise<v
   if (chunks.length === 0) return
   const calls = trackAll(tx.state.openCalls, chunks, tx.state.length)
   await addContent(tx, chunks)
-  setOpenCalls(tx, calls)
-}
-
-export function setOpenCalls({ state }: ChatTx, calls: readonly OpenCall[]): void {
-  state.openCalls = calls
-  state.openCallsAt = `${state.last}:${state.length}`
+  tx.state.openCalls = calls
 }
 
 /** Reports whether the chain has the message with a number, or had it and its content is deleted. */

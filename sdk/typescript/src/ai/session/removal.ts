@@ -1,7 +1,7 @@
 // Takes messages out of a chat. No reader gets them from then on, and sweep.ts deletes their content.
 import { AppError } from '../../index.js'
 import type { Entry } from '../chunks.js'
-import { changeEntry, contentKey, entriesBack, setOpenCalls, titleOf } from './history.js'
+import { changeEntry, contentKey, entriesBack, titleOf } from './history.js'
 import type { ChatTx } from './schema.js'
 
 /** A message is looked for among so many. */
@@ -29,7 +29,7 @@ export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
   state.resumedAt = 0
   state.body = null
   state.error = null
-  setOpenCalls(tx, [])
+  state.openCalls = []
   const error = (await tx.messages.get(state.last))?.error
   if (error === undefined) return
   state.error = error
@@ -80,8 +80,8 @@ export async function removeAll(tx: ChatTx): Promise<void> {
     body: null,
     error: null,
     queue: [],
+    openCalls: [],
     removed: [],
   })
   tx.state.removals++
-  setOpenCalls(tx, [])
 }

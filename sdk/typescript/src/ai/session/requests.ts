@@ -17,7 +17,7 @@ import {
 } from './answers.js'
 import type { Ends } from './ends.js'
 import { checkFileRefs } from './files.js'
-import { addChunks, changeEntry, contentKey, readContent, readEntries, setOpenCalls } from './history.js'
+import { addChunks, changeEntry, contentKey, readContent, readEntries } from './history.js'
 import { enqueue, isQueued, unqueue } from './queue.js'
 import { findEntry, removeAll, removeFrom, removeMessages, searchBack } from './removal.js'
 import type { ChatTx } from './schema.js'
@@ -157,7 +157,7 @@ export class Requests {
     if (tx.state.length !== seen) {
       // the messages after this one were removed
       tx.state.length = seen
-      setOpenCalls(tx, [])
+      tx.state.openCalls = []
     }
     await storeDeferredEnd(tx)
     if (tx.state.openCalls.some(isWaiting)) throw answerWaiting()

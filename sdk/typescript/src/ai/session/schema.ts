@@ -1,5 +1,4 @@
-// What a chat stores; see ../DESIGN.md. Apps of the former release can share a chat with this one, so fields keep
-// their meaning.
+// What a chat stores; see ../DESIGN.md.
 import type { LanguageModelUsage, UIMessage } from 'ai'
 import type { AccessMark } from '../../access.js'
 import { list, map, type Readers, type Tx, type View } from '../../index.js'
@@ -54,8 +53,6 @@ export const state = {
   length: 0,
   /** The tool calls of the last message that have no result. */
   openCalls: [] as readonly OpenCall[],
-  /** Has `last` and `length`. Only apps of 0.3 read it: they ignore `openCalls` unless it is current. */
-  openCallsAt: '',
   /** The number of chunks that the last answer had when it last went on, after responses or to continue. */
   resumedAt: 0,
   /** The `last` and `length` of an answer that has ended without storing its end. Its open calls must neither run nor get a response. */
