@@ -1,9 +1,10 @@
 import type { IncomingMessage } from 'node:http'
 import WebSocket from 'ws'
 import { parseExactly } from './client/integers.js'
-import { Dispatcher, type Runtime } from './dispatcher.js'
+import { Dispatcher } from './dispatcher.js'
 import { Outbox } from './outbox.js'
 import { maxReceivedBytes, type NodeMessage, type NodesMessage, subprotocol } from './protocol.js'
+import type { Runtime } from './runtime.js'
 
 const handshakeTimeoutMs = 3000
 const maxSilentSeconds = 10

@@ -1,15 +1,15 @@
 import { runAttempt } from './attempt.js'
-import { applyChanges, type State, StateCache, toState } from './cache.js'
+import { applyChanges, type State, toState } from './cache.js'
 import { Cancellation } from './cancellation.js'
-import { type Clock, realClock } from './clock.js'
 import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
 import { AppError, toFailure } from './errors.js'
 import { withMember } from './json.js'
-import { isLogin, runLogin } from './login.js'
-import { type Lease, Memories } from './memories.js'
+import { isLogin, runLogin } from './login-run.js'
+import type { Lease } from './memories.js'
 import type { Memory } from './memory.js'
 import type { Sender } from './outbox.js'
+import { encodeResult } from './outcome.js'
 import {
   type Failure,
   maxMessageBytes,
@@ -21,44 +21,10 @@ import {
 } from './protocol.js'
 import { LimitError } from './refusals.js'
 import { Rooms } from './rooms.js'
-import { encodeResult, runHandler } from './run.js'
-import type { Logger, ServeOptions } from './serve.js'
+import { runHandler } from './run.js'
+import type { Runtime } from './runtime.js'
 import { TaskRequests } from './task-requests.js'
-import { Ticker } from './ticker.js'
 import { Usage } from './usage.js'
-
-/** The parts of an app that all of its connections share. */
-export interface Runtime {
-  readonly types: ReadonlyMap<string, SessionType>
-  readonly cache: StateCache
-  readonly memories: Memories
-  readonly clock: Clock
-  readonly ticker: Ticker
-  readonly log: Logger
-  /** Gets each error of a room, whereas the log gets only some. */
-  readonly onRoomError?: (thrown: unknown) => void
-  /** Resolves when the last of the queued isolated runs has ended. */
-  isolated: Promise<void>
-  /** The running tasks that have been lost with an app before. An isolated one runs without the others. */
-  readonly suspects: Set<TaskMessage>
-}
-
-export function createRuntime(
-  types: Record<string, SessionType>,
-  options: Pick<ServeOptions, 'cacheBytes' | 'memoryBytes' | 'log'> & { clock?: Clock },
-): Runtime {
-  const { log = console, clock = realClock } = options
-  return {
-    types: new Map(Object.entries(types)),
-    cache: new StateCache(options.cacheBytes ?? 128 << 20),
-    memories: new Memories(options.memoryBytes ?? 512 << 20, log),
-    clock,
-    ticker: new Ticker(clock),
-    log,
-    isolated: Promise.resolve(),
-    suspects: new Set(),
-  }
-}
 
 const noState = toState({})
 

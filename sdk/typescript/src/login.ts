@@ -1,12 +1,5 @@
 // The hooks that decide what a login gives.
-import { toState } from './cache.js'
-import type { Cancellation } from './cancellation.js'
-import { parseExactly } from './client/integers.js'
-import { addCollections, type Readers } from './collections.js'
-import type { SessionType } from './define.js'
-import { Edits, type Fetch } from './edits.js'
-import type { RunMessage } from './protocol.js'
-import { Draft } from './state.js'
+import type { Readers } from './collections.js'
 
 /** Each permission includes those before it: read pushes and run queries; also call; also close the session. */
 export type Permission = 'listen' | 'call' | 'close'
@@ -65,65 +58,4 @@ export function loginHooksOf({
   const taken = authorize && ['id', 'user', 'claims', 'opener'].find(name => name in collections)
   if (taken) throw new TypeError(`"${taken}" is a member of the argument of authorize: rename the collection`)
   return { authorize, authorizeOpen }
-}
-
-export function isLogin(run: RunMessage): boolean {
-  return run.kind === 'authorize' || run.kind === 'authorize_open'
-}
-
-/**
- * Runs `authorize` or `authorizeOpen`, and resolves to the reply. The node sends the state only to a hook that reads it:
- * runLogin resolves to undefined if the hook has tried that, and `run` has none.
- */
-export async function runLogin(
-  type: SessionType,
-  run: RunMessage,
-  cancellation: Cancellation,
-  fetch: Fetch,
-): Promise<object | undefined> {
-  const applicant = {
-    id: run.session,
-    user: run.identity!,
-    claims: parseExactly(run.claims ?? '{}'),
-    signal: cancellation.signal,
-  }
-  if (run.kind === 'authorize_open') return openReply(type, await type.logins.authorizeOpen?.(applicant))
-
-  let state: object | undefined,
-    lacksState = false
-  const reads = new Edits(fetch),
-    login = {
-      ...applicant,
-      opener: run.opener ?? '',
-      get state() {
-        if ((lacksState ||= !run.state)) throw new Error('authorize runs again with the state')
-        return (state ??= type.shape.createObject(new Draft(toState(run.state!))))
-      },
-    }
-  addCollections(login, type.collections, {
-    edit() {
-      throw new TypeError('authorize cannot change the session')
-    },
-    read: (selection, convert) => reads.read(selection, convert),
-  })
-  try {
-    const permission = await type.logins.authorize?.(login as Login<any, any>)
-    return lacksState ? undefined : permissionReply(permission)
-  } catch (thrown) {
-    if (!lacksState) throw thrown
-  } finally {
-    reads.end()
-  }
-}
-
-function permissionReply(permission: unknown): object {
-  if (!permission) return {}
-  if (permission === 'listen' || permission === 'call' || permission === 'close') return { permission }
-  throw new TypeError(`authorize must return 'listen', 'call', 'close' or false, not ${JSON.stringify(permission)}`)
-}
-
-function openReply({ ttlSeconds }: SessionType, answer: unknown): object {
-  if (!answer) return {}
-  if (answer === true) return ttlSeconds === 'never' ? { forever: true } : { ttl_ms: ttlSeconds * 1000 }
-  throw new TypeError(`authorizeOpen must return true or false, not ${JSON.stringify(answer)}: the type has ttlSeconds`)
 }

@@ -1,6 +1,6 @@
+import type { Logger } from './logger.js'
 import { type LossReason, Memory, minBytes } from './memory.js'
 import type { FreeMessage } from './protocol.js'
-import type { Logger } from './serve.js'
 
 /** How long a memory outlives the connection to its node, which may have been only interrupted. */
 const orphanMs = 30_000

@@ -2,21 +2,12 @@ import type { State } from './cache.js'
 import type { Cancellation } from './cancellation.js'
 import type { SessionType } from './define.js'
 import { Edits, type Fetch } from './edits.js'
-import { estimateBytes, type Loan, type Memory } from './memory.js'
+import { estimateBytes, type Loan, type Memory, type MemoryAccess } from './memory.js'
+import type { Outcome, Success } from './outcome.js'
 import type { Page, RunMessage, Selection } from './protocol.js'
-import type { Outcome, Success } from './run.js'
 import { Draft } from './state.js'
 import { runHasEnded } from './strays.js'
 import { Transaction } from './transaction.js'
-
-/** A handler's way to its session's memory. */
-export interface MemoryAccess {
-  /** Returns the value, and builds it if necessary. */
-  peek(): unknown
-  /** Is called after `peek`, before the handler may change the value. */
-  change(): void
-  readonly isChanged: boolean
-}
 
 /** Runs the handler once. */
 export type Attempt = (fetch: Fetch, finish: (outcome: Outcome) => void, access: MemoryAccess) => void

@@ -183,3 +183,12 @@ export interface Loan {
   succeed(addedLength: number): void
   fail(reason: LossReason): void
 }
+
+/** A handler's way to its session's memory. */
+export interface MemoryAccess {
+  /** Returns the value, and builds it if necessary. */
+  peek(): unknown
+  /** Is called after `peek`, before the handler may change the value. */
+  change(): void
+  readonly isChanged: boolean
+}

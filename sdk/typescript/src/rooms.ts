@@ -1,9 +1,9 @@
 import type { SessionType } from './define.js'
-import type { Runtime } from './dispatcher.js'
 import { AppError, toFailure } from './errors.js'
 import type { Sender } from './outbox.js'
 import type { Failure, RoomMessage, RoomUpdate } from './protocol.js'
 import { Room } from './room.js'
+import type { Runtime } from './runtime.js'
 import type { Usage } from './usage.js'
 
 /** A room logs at most one error in this time, as a tick may throw in each run. */

@@ -6,25 +6,16 @@ import { Edits, type Fetch } from './edits.js'
 import { AppError } from './errors.js'
 import { encodeForClients } from './json.js'
 import { memberOf } from './members.js'
-import { type Attempt, type MemoryAccess, MemoryRun } from './memory-run.js'
-import type { Memory } from './memory.js'
+import { type Attempt, MemoryRun } from './memory-run.js'
+import type { Memory, MemoryAccess } from './memory.js'
+import type { Effects, Outcome, Success } from './outcome.js'
 import { type Failure, inputOf, type RunMessage } from './protocol.js'
 import { describeIssues, type Issue, type Schema, type Validation } from './schema.js'
 import { Draft, MigrationDraft } from './state.js'
 import type { StreamDefinition } from './streams/definition.js'
 import { messageOf } from './streams/payload.js'
 import { RunStreams } from './streams/run.js'
-import { type Effects, Transaction } from './transaction.js'
-
-/** The outcome of a handler that has returned. `reply` is a JSON text. */
-export interface Success {
-  ok: true
-  reply: string | undefined
-  changes: Changes
-  effects: Effects
-}
-
-export type Outcome = Success | { ok: false; thrown: unknown }
+import { Transaction } from './transaction.js'
 
 const noChanges: Changes = new Map()
 
@@ -228,32 +219,4 @@ function andThen<T>(value: T | PromiseLike<T>, next: (value: T) => unknown): unk
 
 function isThenable<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
   return typeof (value as PromiseLike<T> | undefined)?.then === 'function'
-}
-
-/** Returns the `result` message of a run as JSON text. */
-export function encodeResult(id: number, { reply, changes, effects }: Success): string {
-  let text = `{"type":"result","id":${id}`
-  if (reply !== undefined) text += `,"reply":${reply}`
-  let put = '',
-    deleted = ''
-  for (const [key, value] of changes) {
-    if (value === undefined) deleted += `${deleted && ','}${JSON.stringify(key)}`
-    else put += `${put && ','}${JSON.stringify(key)}:${value}`
-  }
-  if (put) text += `,"put":{${put}}`
-  if (deleted) text += `,"delete":[${deleted}]`
-  if (effects.edits?.length) text += `,"edits":[${effects.edits}]`
-  if (effects.pushes) text += `,"pushes":[${effects.pushes}]`
-  if (effects.alarms) text += `,"alarms":[${effects.alarms}]`
-  if (effects.tasks) text += `,"tasks":[${effects.tasks}]`
-  if (effects.messages) text += `,"messages":[${effects.messages}]`
-  if (effects.signals) text += `,"signals":[${effects.signals}]`
-  if (effects.streams?.length) text += `,"streams":[${effects.streams}]`
-  if (effects.later) text += ',"later":true'
-  if (effects.advance) text += ',"advance":true'
-  if (effects.expel) text += `,"expel":[${effects.expel}]`
-  if (effects.listing) text += `,"listing":${effects.listing}`
-  if (effects.shortenTTL) text += ',"shorten_ttl":true'
-  if (effects.close) text += ',"close":true'
-  return text + '}'
 }

@@ -3,17 +3,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ClusterChoice } from './cluster-choice.js'
 import { Connection } from './connection.js'
 import type { SessionType } from './define.js'
-import { createRuntime, type Runtime } from './dispatcher.js'
 import { encodeHello } from './hello.js'
 import type { NodesMessage } from './protocol.js'
+import { createRuntime, type Runtime, type RuntimeOptions } from './runtime.js'
 import { catchStrayErrors } from './strays.js'
 
-export interface Logger {
-  info(message: string): void
-  error(message: string, thrown?: unknown): void
-}
-
-export interface ServeOptions {
+export interface ServeOptions extends RuntimeOptions {
   /**
    * The http or https URLs of some nodes, as a list or separated by commas. The default is BATON_NODES. If one of
    * them is an https URL, the app connects to no http URL but those in this list.
@@ -25,20 +20,10 @@ export interface ServeOptions {
   name?: string
   /** Shown to operators. */
   version?: string
-  /** Bounds the cache of states. The default is 128 MiB. */
-  cacheBytes?: number
-  /**
-   * Bounds the `memory` of all sessions. Each counts as 64 KiB and four times the JSON from which it was built, or that its handlers
-   * have written since. At the bound, the app takes no further session with members, and a single memory beyond it cannot be built.
-   * The default is 512 MiB.
-   */
-  memoryBytes?: number
   /** How long a leaving app lets its runs and tasks finish. The default is 90 seconds. */
   graceMs?: number
   /** By default, SIGTERM and SIGINT close the app and then end the process. If false, call `close` yourself. */
   handleSignals?: boolean
-  /** The default is `console`. */
-  log?: Logger
 }
 
 export interface App {

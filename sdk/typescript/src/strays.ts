@@ -1,6 +1,6 @@
 // Code that a handler has not awaited outlives its run, and then fails. Node.js would end the process for that rejection,
 // and so for all other sessions of the app.
-import type { Logger } from './serve.js'
+import type { Logger } from './logger.js'
 
 const errorsOfEndedRuns = new WeakSet<object>()
 

@@ -20,8 +20,9 @@ import type { Edits } from './edits.js'
 import { checkStepName, readJournal } from './journal.js'
 import { encode, encodeForClients, withMember } from './json.js'
 import { memberOf, recipientId } from './members.js'
-import type { MemoryAccess } from './memory-run.js'
+import type { MemoryAccess } from './memory.js'
 import { messagesTo } from './messages.js'
+import type { Effects } from './outcome.js'
 import { checkName, type RunMessage, type TaskEntry } from './protocol.js'
 import { InvalidValueError, LimitError } from './refusals.js'
 import { parse } from './schema.js'
@@ -29,24 +30,6 @@ import { encodeSignal, maxSignals } from './signals.js'
 import type { Draft } from './state.js'
 import type { RunStreams } from './streams/run.js'
 import type { Stream } from './streams/types.js'
-
-/** The effects of a run other than changes of state. The lists hold JSON texts, as `result` carries them. */
-export interface Effects {
-  edits?: readonly string[]
-  pushes?: string[]
-  alarms?: string[]
-  tasks?: string[]
-  messages?: string[]
-  signals?: string[]
-  streams?: string[]
-  expel?: string[]
-  listing?: string
-  close?: true
-  shortenTTL?: true
-  advance?: true
-  /** The node is to drop the result, and to run the hook again. */
-  later?: true
-}
 
 /** The kinds of runs that a client causes. */
 const kindsWithCaller = new Set(['call', 'query', 'stream_open', 'stream_message', 'stream_end'])

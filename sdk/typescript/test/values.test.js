@@ -6,7 +6,7 @@ import { inspect } from 'node:util'
 import * as fc from 'fast-check'
 import { defineSession, list, map, task } from 'baton-sdk'
 import { encodeJSON } from '../dist/client/values.js'
-import { runLogin } from '../dist/login.js'
+import { runLogin } from '../dist/login-run.js'
 import { testCluster, testSession } from 'baton-sdk/testing'
 
 const options = { seed: Number(process.env.BATON_SEED ?? 1), numRuns: Number(process.env.BATON_RUNS ?? 200) }

@@ -1,11 +1,12 @@
 import { BatonError } from '../client.js'
 import type { Clock } from '../clock.js'
 import type { SessionType } from '../define.js'
-import { createRuntime, Dispatcher, type Runtime } from '../dispatcher.js'
+import { Dispatcher } from '../dispatcher.js'
 import { encodeHello } from '../hello.js'
 import { Memories } from '../memories.js'
 import type { NodeMessage } from '../protocol.js'
 import type { Room } from '../room.js'
+import { createRuntime, type Runtime } from '../runtime.js'
 
 export type Types = Record<string, SessionType>
 
