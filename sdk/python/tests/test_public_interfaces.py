@@ -1,4 +1,4 @@
-"""The adapter uses only public names of LangGraph and LangChain, in the versions that are tested."""
+"""The adapter uses only public names of Baton, and of LangGraph and LangChain in the versions that are tested."""
 
 import ast
 import importlib.metadata
@@ -23,7 +23,7 @@ def find_violations(source, own):
     """Yields the private names that a module uses, and what it replaces. `own` has the adapter's attributes."""
     tree = ast.parse(source)
     imports = [node for node in ast.walk(tree) if isinstance(node, (ast.Import, ast.ImportFrom))]
-    foreign = [node for node in imports if not getattr(node, "level", 0)]
+    foreign = [node for node in imports if getattr(node, "level", 0) != 1]
     imported = {alias.asname or alias.name.partition(".")[0] for node in foreign for alias in node.names}
     for node in foreign:
         paths = [f"{getattr(node, 'module', '')}.{alias.name}" for alias in node.names]
@@ -63,6 +63,9 @@ def test_no_private_method_is_overridden():
     [
         "from langgraph.pregel import _runner",
         "import langgraph._internal",
+        "from baton._parts import unwrap",
+        "from .._parts import unwrap",
+        "from .. import _parts",
         "graph._defaults()",
         "self._inherited",
         "config['__pregel_scratchpad']",

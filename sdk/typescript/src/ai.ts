@@ -1,5 +1,6 @@
 // A chat for the AI SDK (ai-sdk.dev); see docs/guides/ai-sdk.md, and ai/DESIGN.md.
 import type { StopCondition, ToolSet } from 'ai'
+import type { Handler } from './adapter.js'
 import { isWaiting } from './ai/calls.js'
 import type { Piece } from './ai/files.js'
 import { deferEnd, endAnswer, serveQueueUnlessWaiting } from './ai/session/answers.js'
@@ -12,7 +13,6 @@ import { planSweep, sweep } from './ai/session/sweep.js'
 import { append, save, saveUsage } from './ai/session/writes.js'
 import { type AnswerTask, type Respond, writeAnswer } from './ai/task/answer.js'
 import { errorTextOf } from './ai/task/failures.js'
-import type { Handler } from './define.js'
 import {
   call,
   type Collection,

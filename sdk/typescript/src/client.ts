@@ -23,6 +23,7 @@ export {
 export type { Presence, Sender } from './client/signals.js'
 export type { SessionWebSocket, Stream } from './client/stream.js'
 export type {
+  AnyType,
   Arguments,
   Calls,
   EventOf,

@@ -1,10 +1,15 @@
 // Yjs documents as sessions. Pages use them through yjs/provider.ts; yjs/storage.ts describes how they are stored.
 import type * as Y from 'yjs'
-import type { Tx } from './context.js'
-import { beforeHandler, type DeclaredBy, type Definition, type Or } from './define.js'
-import { type Collection, defineSession, type Schema, type SessionType, shape } from './index.js'
-import type { Parsed, Schemas } from './schema.js'
-import type { StreamTypes } from './streams/definition.js'
+import {
+  beforeHandler,
+  type DeclaredBy,
+  type Definition,
+  type Or,
+  type Parsed,
+  type Schemas,
+  type StreamTypes,
+} from './adapter.js'
+import { type Collection, defineSession, type Schema, type SessionType, shape, type Tx } from './index.js'
 import { runOnChange } from './yjs/changes.js'
 import { compact } from './yjs/compaction.js'
 import { edit } from './yjs/edits.js'

@@ -1,7 +1,7 @@
 // The rules for the imports between the SDK's modules. Imports of types count like any other.
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import { test } from 'node:test'
 import ts from 'typescript'
 
@@ -11,7 +11,7 @@ const src = new URL('../src/', import.meta.url)
 function findImports(file, source = readFileSync(new URL(file, src), 'utf8')) {
   return ts
     .preProcessFile(source)
-    .importedFiles.map(({ fileName }) => fileName)
+    .importedFiles.map(({ fileName }) => fileName.replace('baton-sdk/types', './' + relative(dirname(file), '.')))
     .filter(name => name.startsWith('.'))
     .map(name => join(dirname(file), name).replace(/\.js$/, '.ts'))
 }
@@ -35,4 +35,32 @@ test('no cycle of imports leads through serve, run or define', () => {
     ['serve.ts', 'run.ts', 'define.ts'].flatMap(file => findCycle(file) ?? []),
     [],
   )
+})
+
+const { exports } = JSON.parse(readFileSync(new URL('../package.json', src), 'utf8'))
+const publicModules = Object.values(exports).flatMap(
+  entry => entry.default?.replace(/^\.\/dist\/(.*)\.js$/, '$1.ts') ?? [],
+)
+const adapterOf = file => /^(ai|yjs)[./]/.exec(file)?.[1]
+
+function findPrivateImports(file, source) {
+  return findImports(file, source).filter(
+    other => adapterOf(other) !== adapterOf(file) && !publicModules.includes(other),
+  )
+}
+
+test('an adapter imports only its own modules, and those that the package exports', () => {
+  for (const file of files.filter(adapterOf)) assert.deepEqual(findPrivateImports(file), [], file)
+})
+
+test('each form of a private import is found', () => {
+  for (const source of [
+    "import { Memory } from '../memory.js'",
+    "import type { Memory } from '../memory.js'",
+    "import type { Memory } from 'baton-sdk/types/memory.js'",
+    "export * from '../memory.js'",
+    "type Memory = import('../memory.js').Memory",
+    "await import('../memory.js')",
+  ])
+    assert.deepEqual(findPrivateImports('yjs/replica.ts', source), ['memory.ts'], source)
 })

@@ -168,6 +168,7 @@ class Comparison:
 
 
 def is_equal(value: Any, other: Any, operator: Callable[[Any, Any], Any] = lambda a, b: a == b) -> bool:
+    """Compares with ==, but returns False if that raises an error or returns no bool."""
     try:
         return operator(value, other) is True
     except (ValueError, TypeError, AttributeError, ArithmeticError):  # as for arrays, or a deleted field

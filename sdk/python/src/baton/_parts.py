@@ -33,12 +33,13 @@ def field_names(cls: Any) -> tuple[str, ...] | None:
 
 
 def is_record(value: Any) -> bool:
+    """Returns whether the value is an instance of a model or a dataclass."""
     cls: Any = type(value)
     return field_names(cls) is not None
 
 
 def is_model(value: Any) -> bool:
-    """Is several times faster than isinstance, which runs Python code for a model."""
+    """Returns whether the value is a Pydantic model, several times faster than isinstance, which runs Python code."""
     return BaseModel in type(value).__mro__
 
 

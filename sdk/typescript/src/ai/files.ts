@@ -1,6 +1,5 @@
 // Large values leave the message or chunk that has them, and are stored as files, in pieces. A placeholder stays in their place.
 import type { UIMessage } from 'ai'
-import { join, randomBytes, toBytes, toHex, toText } from '../client/bytes.js'
 
 export const fileBytesMax = 32 << 20
 /** The files of one message of a user, or of one chunk. */
@@ -63,9 +62,11 @@ export class TooLargeError extends RangeError {
 export const fullCodes = ['collections_full', 'quota_exceeded', 'budget_exceeded', 'state_too_large', 'too_many_files']
 
 export const isPlaceholder = (text: string): boolean => text.startsWith('baton-file:')
+const encoder = new TextEncoder()
+
 export const placeholderOf = ({ id }: FileRef): string => `baton-file:${id}`
 export const piecesIn = (size: number): number => Math.ceil(size / pieceBytes)
-export const bytesOf = (value: unknown): number => toBytes(JSON.stringify(value)).length
+export const bytesOf = (value: unknown): number => encoder.encode(JSON.stringify(value)).length
 export const filesOf = (item: HasFiles): FileRef[] => item.batonFiles ?? []
 
 export function isFileRef(ref: any): ref is FileRef {
@@ -73,7 +74,6 @@ export function isFileRef(ref: any): ref is FileRef {
   return typeof ref?.id === 'string' && /^[0-9a-f]{32}$/.test(ref.id) && Number.isInteger(ref.size) && hasValidPrefix
 }
 
-// The client's own functions are short, and take seconds for a file.
 function toBase64(bytes: Uint8Array): string {
   if (typeof Buffer !== 'undefined') return Buffer.from(bytes).toString('base64')
   const step = 8192
@@ -103,7 +103,8 @@ function isBase64(text: string): boolean {
 
 function newFile(value: unknown, base64: string, form: Partial<FileRef>): NewFile {
   const size = (base64.length / 4) * 3 - (base64.endsWith('==') ? 2 : base64.endsWith('=') ? 1 : 0)
-  return { ref: { id: toHex(randomBytes(16)), size, ...form }, value, base64 }
+  const id = Array.from(crypto.getRandomValues(new Uint8Array(16)), b => b.toString(16).padStart(2, '0')).join('')
+  return { ref: { id, size, ...form }, value, base64 }
 }
 
 function fileOfText(text: string): NewFile | undefined {
@@ -114,7 +115,7 @@ function fileOfText(text: string): NewFile | undefined {
 }
 
 function fileOfJSON(value: unknown): NewFile {
-  const bytes = toBytes(JSON.stringify(value))
+  const bytes = encoder.encode(JSON.stringify(value))
   checkFileSize(bytes.length)
   const pieces = Array.from({ length: piecesIn(bytes.length) }, (_, i) =>
     toBase64(bytes.subarray(i * pieceBytes, (i + 1) * pieceBytes)),
@@ -254,7 +255,7 @@ export async function download(
   }
   if (!ref.isJSON) return (ref.prefix ?? '') + pieces.join('')
   try {
-    return JSON.parse(toText(join(pieces.map(fromBase64)))!)
+    return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(fromBase64(pieces.join(''))))
   } catch {
     return undefined
   }

@@ -1,7 +1,7 @@
 // The changes that the application's handlers make.
 import * as Y from 'yjs'
+import { runHasEnded } from '../adapter.js'
 import { AppError } from '../index.js'
-import { runHasEnded } from '../strays.js'
 import { storeChange } from './changes.js'
 import { checkApplied, checkStructs, decodeStructs } from './guard.js'
 import { documentFull, limitOf } from './limit.js'

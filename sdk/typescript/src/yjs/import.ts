@@ -1,5 +1,4 @@
-import type { Session } from '../client.js'
-import type { AnyType } from '../client/types.js'
+import type { AnyType, Session } from '../client.js'
 import { refusal } from './errors.js'
 import { backoffMs, pause } from './pause.js'
 import type { Protocol } from './protocol.js'

@@ -1,6 +1,5 @@
 import type { Awareness } from 'y-protocols/awareness'
 import type { Presence } from '../client.js'
-import { fingerprint } from '../client/integers.js'
 
 /** The presence of a tab with a provider. */
 export interface Shown {
@@ -49,7 +48,7 @@ export class Peers {
       value: { clientID, state },
     } of valid) {
       const id = claims.get(clientID) === 1 ? clientID : (substitutes.get(tab) ?? ++this.#lastSubstitute)
-      const text = fingerprint(state)!,
+      const text = fingerprint(state),
         former = before.get(id)
       this.#shown.set(id, { identity, tab, text })
       if (former?.text === text && former.tab === tab) continue
@@ -77,4 +76,9 @@ function hasState(presence: Presence<any>): presence is Presence<Shown> {
     typeof state === 'object' &&
     state !== null
   )
+}
+
+/** Returns a text by which two states can be compared. The state of another client may contain a bigint. */
+function fingerprint(state: unknown): string {
+  return JSON.stringify(state, (_, part) => (typeof part === 'bigint' ? { bigint: String(part) } : part))
 }

@@ -1,9 +1,7 @@
 // The page's side of a Yjs document. It does not import the client itself, so it also works with /baton.js.
 import { Awareness } from 'y-protocols/awareness'
 import * as Y from 'yjs'
-import type { BatonError, Client, Session } from '../client.js'
-import { notify } from '../client/listeners.js'
-import type { AnyType } from '../client/types.js'
+import type { AnyType, BatonError, Client, Session } from '../client.js'
 import { collides, collisionCode, collisionMessage } from './collisions.js'
 import { Delivered } from './delivered.js'
 import { encodeSince } from './encoding.js'
@@ -561,7 +559,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     queueMicrotask(() => {
       const listeners = this.#listeners.get(name) ?? new Set<(value: any) => void>()
       if (name === 'error' && listeners.size === 0 && appCodeOf(value)) console.warn(value)
-      notify(listeners, listener => listener(value))
+      for (const listener of listeners) queueMicrotask(() => listeners.has(listener) && listener(value))
     })
   }
 }

@@ -1,5 +1,5 @@
 import * as Y from 'yjs'
-import { beforeUse } from '../memory.js'
+import { beforeUse } from '../adapter.js'
 import type { Rules } from './rules.js'
 import { deletedBytes, splitBytes } from './size.js'
 import { Values } from './values.js'

@@ -12,8 +12,7 @@ from typing import Any
 
 from langgraph.types import Send
 
-from .._comparison import are_same_beside_fields, is_equal
-from .._parts import is_model, is_record, named_parts
+from baton.adapter import are_same_beside_fields, is_equal, is_model, is_record, named_parts
 
 _SCALARS = frozenset([type(None), bool, int, float, str, bytes])
 _SURROGATE = re.compile("[\ud800-\udfff]")

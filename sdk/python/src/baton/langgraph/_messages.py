@@ -10,8 +10,7 @@ from langgraph.pregel import Pregel
 from langgraph.types import StateSnapshot
 
 from baton import AppError
-
-from .._parts import descendants
+from baton.adapter import descendants
 
 Graph = Pregel[Any, Any, Any, Any]
 

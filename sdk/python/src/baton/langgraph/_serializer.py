@@ -14,8 +14,8 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from pydantic import BaseModel
 
 from baton import AppError
+from baton.adapter import is_record, named_parts, unwrap
 
-from .._parts import is_record, named_parts, unwrap
 from ._differences import find_difference
 
 # LangChain's own messages keep any stored field. They are most of a long thread, so a read does not build them twice.

@@ -1,5 +1,5 @@
 // The messages that wait while an answer is being written.
-import { hasLostAccess, markAccess } from '../../access.js'
+import { hasLostAccess, markAccess } from '../../adapter.js'
 import { AppError } from '../../index.js'
 import { bytesOf } from '../files.js'
 import { attachFiles, releaseFiles } from './files.js'

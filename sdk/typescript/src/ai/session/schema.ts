@@ -1,6 +1,6 @@
 // What a chat stores; see ../DESIGN.md.
 import type { LanguageModelUsage, UIMessage } from 'ai'
-import type { AccessMark } from '../../access.js'
+import type { AccessMark } from '../../adapter.js'
 import { list, map, type Readers, type Tx, type View } from '../../index.js'
 import type { OpenCall } from '../calls.js'
 import type { Entry } from '../chunks.js'
