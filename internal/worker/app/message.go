@@ -95,13 +95,12 @@ type request struct {
 	Account uint64 `json:"account,omitempty"`
 
 	// StateVersion is the state version that the chosen app has declared for the session's type; see versions.go.
-	StateVersion uint32 `json:"state_version,omitempty"`
+	StateVersion uint32 `json:"-"`
 
 	Suspect    bool            `json:"suspect,omitempty"`
 	Attempt    uint32          `json:"attempt,omitempty"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
-	// Finished is the first page of the outcomes of a task's steps. Each message "task" has it, so that an app can tell a
-	// node that knows no steps.
+	// Finished is the first page of the outcomes of a task's steps.
 	Finished map[string]json.RawMessage `json:"finished,omitzero"`
 	Reached  []string                   `json:"reached,omitempty"`
 

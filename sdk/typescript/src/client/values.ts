@@ -103,7 +103,7 @@ export function readTicket(ticket: string): Ticket {
     const { id, secret } = JSON.parse(toText(fromBase64(ticket))!)
     return { id: id.toString(), secret: fromBase64(secret) }
   } catch (cause) {
-    throw new TypeError('invalid ticket: pass the result of session.open()', { cause })
+    throw new TypeError('invalid ticket: pass the ticket of a handle from client.create', { cause })
   }
 }
 
