@@ -135,11 +135,10 @@ func TestRestoreWhileTheTargetFails(t *testing.T) {
 func TestInvalidBackupSettings(t *testing.T) {
 	const password = "hunter2"
 	for _, flags := range []string{
-		"--backup-to d --backup-every 1ms", "--backup-to d --backup-keep 0",
 		"--set backup-to=d", "--set backup-retain=3d", "--set backup-to=/d,backup-interval=1h", "--set backup-to=s3://key:" + password + "@bucket",
-		"--backup-to d --backup-interval 1h", "--backup-to d --backup-retain 0",
-		"--backup-to s3://", "--backup-to https://store/bucket", "--backup-to s3://key:" + password + "@bucket",
-		"--backup-to s3://bucket --backup-endpoint store:9000", "--backup-to s3://bucket --backup-endpoint https://key:" + password + "@store",
+		"--set backup-to=/d --set backup-retain=0",
+		"--set backup-to=s3://", "--set backup-to=https://store/bucket", "--set backup-to=s3://key:" + password + "@bucket",
+		"--set backup-to=s3://bucket --set backup-endpoint=store:9000", "--set backup-to=s3://bucket --set backup-endpoint=https://key:" + password + "@store",
 	} {
 		r := runBaton(nil, "", strings.Fields("start --name n1 --data d --bootstrap-expect 1 "+flags)...)
 		if r.code != exitUsage || !strings.Contains(r.stderr, "backup-") || strings.Contains(r.stderr, password) {

@@ -161,14 +161,10 @@ func TestContract(t *testing.T) {
 	check("acts(act:s detail:s by:s at:t index:i times:i)", "session", "explain", "s")
 	check("byte_budget(used:i limit:i) lease_us:i own_tuning(sleep_after_us:i spread:b) backup(target:s retain_us:i)", "settings")
 	check("byte_budget(used:i limit:i) lease_us:i", "settings", "set", "byte-budget=6GiB")
-	check("target:s interval_us:i retain_us:i", "snapshot", "policy") // retired, like the next two
-	check("byte_budget(used:i limit:i) lease_us:i", "limits")
-	check("byte_budget(used:i limit:i) lease_us:i", "limits", "set", "byte-budget", "5GiB")
 	check(report, "drain", "n2")
 	check("", "undrain", "n2")
 	check(report, "rebalance")
 	check("ok:b checked:i index:i hashes(node:s index:i hash:s) double_owned:i overlaps:i violations:l", "verify", "--once")
-	check("id:s name:s voter:b leader:b", "raft", "peers")
 	check("generations:l", "keys", "rotate")
 	if v := check("version:s commit:s feature_level:i wire:i", "version"); v["feature_level"] != status["feature_level"] {
 		t.Errorf("baton version has feature level %v, a new cluster %v", v["feature_level"], status["feature_level"])

@@ -52,14 +52,21 @@ func shopMux() *handlers.Mux {
 	return mux
 }
 
-var shopFlags = strings.Fields("--auth anyone --target-voters 1 --backup-to backups --backup-interval 1s")
+func shopFlags(t *testing.T) []string { return append(localBackupFlags(t), "--auth", "anyone") }
+
+// localBackupFlags returns the flags of a cell's only node, which writes its backup to ./backups.
+func localBackupFlags(t *testing.T) []string {
+	dir, err := filepath.Abs("backups")
+	rig.Must(t, err)
+	return []string{"--set=target-voters=1,backup-interval=1s,backup-to=" + dir}
+}
 
 func startShop(t *testing.T, mux *handlers.Mux) shop {
 	t.Chdir(t.TempDir())
 	node := newMachine(t)
 	pki, err := filepath.Abs("certificates")
 	rig.Must(t, err)
-	out, _ := node.startWith(t, mux, slices.Concat(shopFlags, []string{"--init", "--name", "n1", "--pki", pki})...)
+	out, _ := node.startWith(t, mux, slices.Concat(shopFlags(t), []string{"--init", "--name", "n1", "--pki", pki})...)
 	s := shop{addr: nextField(t, out, "mgmt_addr")}
 	s.machine = machine{"XDG_STATE_HOME": t.TempDir(), "BATON_ADDR": s.addr, "BATON_PKI": pki, "BATON_TIMEOUT": "1m"}
 	s.await(t, "status", "no write is waiting")

@@ -54,7 +54,7 @@ func printJoinCommand(ctx context.Context, con *console, s startFlags, node *ser
 		st, err := a.Status(ctx)
 		// A restored cluster still lists the nodes of its predecessor.
 		st.Nodes = slices.DeleteFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.State == "fenced" && !n.Voter })
-		missing := min(cmp.Or(s.targetVoters, defaultVoters)-len(st.Nodes), admin.JoinTokenNodesMax)
+		missing := min(cmp.Or(int(s.tuning.TargetVoters), defaultVoters)-len(st.Nodes), admin.JoinTokenNodesMax)
 		if err != nil || missing <= 0 {
 			return err
 		}

@@ -139,7 +139,7 @@ func (p *program) newRootCmd() *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
-	root.AddCommand(newVersionCmd(&p.console, p.version()), newLimitsCmd(&p.console))
+	root.AddCommand(newVersionCmd(&p.console, p.version()))
 	shortenHelp(root)
 	return root
 }

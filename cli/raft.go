@@ -20,7 +20,7 @@ func newRaftCmd(con *console) *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    requireSubcommand,
 	}
-	cmd.AddCommand(newRaftPeersCmd(con), newTransferLeaderCmd(con), newRaftPromoteCmd(con), newRaftReplaceCmd(con), newRaftRemoveCmd(con))
+	cmd.AddCommand(newTransferLeaderCmd(con), newRaftPromoteCmd(con), newRaftReplaceCmd(con), newRaftRemoveCmd(con))
 	return cmd
 }
 

@@ -134,7 +134,7 @@ func (r result) hasAll(parts []string) bool {
 func backUpThreeCells(t *testing.T) {
 	first := newMachine(t)
 	public := strings.TrimSpace(first.expect(t, exitOK, "snapshot keygen key").stdout)
-	flags := strings.Fields("--backup-to backups --backup-interval 1s --target-voters 1 --backup-encrypt-to " + public)
+	flags := append(localBackupFlags(t), "--set=backup-encrypt-to="+strings.TrimSpace(public))
 	out, stop := first.start(t, append(flags, "--init", "--name", "first1")...)
 	defer stop()
 	addr := nextField(t, out, "mgmt_addr")

@@ -110,7 +110,10 @@ func TestExportAndUndoWithCells(t *testing.T) {
 	s.openCarts(t, carts)
 	other := newMachine(t)
 	other["BATON_JOIN_TOKEN"] = strings.TrimSpace(s.expect(t, exitOK, "join-token create").stdout)
-	out, _ := other.startWith(t, mux, slices.Concat(shopFlags, strings.Fields("--name b1 --cell b --bootstrap-expect 1 --join "+s.addr))...)
+	out, _ := other.startWith(
+		t,
+		mux,
+		slices.Concat(shopFlags(t), strings.Fields("--name b1 --cell b --bootstrap-expect 1 --join "+s.addr))...)
 	nextField(t, out, "mgmt_addr")
 
 	// Sessions whose handlers do not return keep the handoff from ending.

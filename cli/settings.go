@@ -20,26 +20,19 @@ type clusterSettings struct {
 	Backup admin.BackupPolicy `json:"backup"`
 }
 
-// settingsPrinter prints the settings, or a part of them.
-type settingsPrinter func(*console, clusterSettings)
-
 func newSettingsCmd(con *console) *cobra.Command {
-	return bindSettings(con, &cobra.Command{
+	cmd := bindAdminCall(con, &cobra.Command{
 		Use:   "settings",
 		Short: "Show and change the settings of the whole cluster: limits, behaviour and backups",
 		Long: "Prints the settings, which hold for all nodes and cells. A value that is marked \"not set\" is that of the node\n" +
-			"that has responded. It is the default, unless that node was started with a retired flag.",
+			"that has responded. It is the default, unless that node's program sets another.",
 		Example: "  baton settings\n  baton settings set byte-budget=8GiB",
-	}, newSettingsSetCmd(con, printSettings), printSettings)
-}
-
-// bindSettings makes cmd print the settings, and gives it the subcommand set.
-func bindSettings(con *console, cmd, set *cobra.Command, show settingsPrinter) *cobra.Command {
-	cmd.Args = cobra.NoArgs
-	cmd.AddCommand(set)
-	return bindAdminCall(con, cmd, func(ctx context.Context, a *admin.Client, _ []string) (clusterSettings, error) {
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) (clusterSettings, error) {
 		return fetchSettings(ctx, a)
-	}, show)
+	}, printSettings)
+	cmd.AddCommand(newSettingsSetCmd(con))
+	return cmd
 }
 
 func fetchSettings(ctx context.Context, a *admin.Client) (s clusterSettings, err error) {
@@ -64,7 +57,7 @@ func printSetting(w io.Writer, name, value string) {
 
 // newSettingsSetCmd returns "settings set". The values are arguments and not flags, because a flag would also be filled
 // from a node's environment.
-func newSettingsSetCmd(con *console, show settingsPrinter) *cobra.Command {
+func newSettingsSetCmd(con *console) *cobra.Command {
 	var r clusterFlags
 	cmd := &cobra.Command{
 		Use:   "set NAME=VALUE...",
@@ -86,7 +79,7 @@ func newSettingsSetCmd(con *console, show settingsPrinter) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			show(con, s)
+			printSettings(con, s)
 			if lagging := strings.Join(s.Backup.Lagging, ", "); lagging != "" {
 				fmt.Fprintf(con.Stderr, "warning: %s did not respond, and will follow the former settings until it does\n", lagging)
 			}

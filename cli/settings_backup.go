@@ -80,46 +80,35 @@ func addPolicyChange(c *admin.BackupPolicyChange, name, value string) error {
 			return errors.New("want a duration such as 10s")
 		}
 	case "backup-retain":
-		var d retainFlag
-		if err := d.Set(value); err != nil {
+		d, err := parseRetention(value)
+		if err != nil {
 			return err
 		}
-		c.RetainUS = new(max(time.Duration(d), 0).Microseconds())
+		c.RetainUS = new(max(d, 0).Microseconds())
 	default:
 		return errUnknownSetting
 	}
 	return nil
 }
 
-// retainFlag is a flag value for server.Backups.Retain: a duration, a number of days, or "forever".
-type retainFlag time.Duration
-
+// retainForever is a value of server.Backups.Retain.
 const retainForever = -time.Second
 
-func (f *retainFlag) String() string {
-	if *f == 0 {
-		return ""
+// parseRetention parses a duration, a number of days, or "forever".
+func parseRetention(text string) (time.Duration, error) {
+	if text == "forever" {
+		return retainForever, nil
 	}
-	return formatRetention(max(time.Duration(*f), 0).Microseconds())
-}
-
-func (f *retainFlag) Type() string { return "duration" }
-
-func (f *retainFlag) Set(text string) error {
 	d, err := time.ParseDuration(text)
 	if number, ok := strings.CutSuffix(text, "d"); ok {
 		var days uint64
 		days, err = strconv.ParseUint(number, 10, 16)
 		d = time.Duration(days) * 24 * time.Hour
 	}
-	switch {
-	case text == "forever":
-		d = retainForever
-	case err != nil || d < time.Minute:
-		return errors.New("want a duration from 1m on, such as 36h or 30d, or forever")
+	if err != nil || d < time.Minute {
+		return 0, errors.New("want a duration from 1m on, such as 36h or 30d, or forever")
 	}
-	*f = retainFlag(d)
-	return nil
+	return d, nil
 }
 
 func formatRetention(us int64) string {

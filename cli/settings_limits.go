@@ -167,21 +167,3 @@ func (f *sizeFlag) Set(text string) error {
 	*f = sizeFlag(n)
 	return err
 }
-
-// rateFlag is a flag value in bytes per second. 0 selects the default, and -1 ("none") means
-// unlimited.
-type rateFlag int64
-
-func (f *rateFlag) String() string { return strconv.FormatInt(int64(*f), 10) }
-
-func (f *rateFlag) Type() string { return "size" }
-
-func (f *rateFlag) Set(text string) error {
-	if text == "0" {
-		*f = 0
-		return nil
-	}
-	n, err := parseUserRate(text)
-	*f = rateFlag(n)
-	return err
-}

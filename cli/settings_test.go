@@ -18,8 +18,8 @@ import (
 
 func TestSettings(t *testing.T) {
 	t.Parallel()
-	m, _ := startForCommands(t, newMachine(t), "--init", "--name=n1", "--set=sleep-after=2m,byte-budget=3GiB", "--handler-timeout=7s")
-	m.expect(t, exitOK, "settings", "sleep-after        2m0s\n", "3.0 GiB", "handler-timeout    7s (not set)", "backup-to          none")
+	m, _ := startForCommands(t, newMachine(t), "--init", "--name=n1", "--set=sleep-after=2m,byte-budget=3GiB")
+	m.expect(t, exitOK, "settings", "sleep-after        2m0s\n", "3.0 GiB", "spread             on (not set)", "backup-to          none")
 
 	m.expect(t, exitOK, "settings set handler-timeout=none spread=off identity-sessions=5 identity-opens=6 ~a=b*=1MiB backup-retain=3d",
 		"handler-timeout    none\n", "spread             off\n", "identity-sessions  5\n", "identity-opens     6\n", "~a=b*", "3d")
@@ -27,48 +27,35 @@ func TestSettings(t *testing.T) {
 	m.expect(t, exitRefused, "settings set identity-sessions=9 sleep-after=1ms", "from 1s to 24h")
 	m.expect(t, exitOK, "settings", "spread             off\n", "identity-sessions  5\n", "sleep-after        2m0s\n")
 	m.expect(t, exitRefused, "settings set spread=on backup-interval=1h", "from 1s to 1m", "outside the backup policy were changed")
-
-	// The retired commands.
-	m.expect(t, exitOK, "limits set identity-sessions 7", "identity-sessions  7\n")
-	m.expect(t, exitOK, "snapshot policy set retain=forever --json", `"retain_us":0`)
 }
 
 func TestFirstValues(t *testing.T) {
-	configOf := func(flags string) (server.Config, []string, error) {
+	configOf := func(flags string) (server.Config, error) {
 		var s startFlags
 		f := &pflag.FlagSet{}
 		s.addClusterFlags(f)
 		s.addAccessFlags(f)
-		s.addRetiredFlags(f)
 		rig.Must(t, f.Parse(strings.Fields(flags)))
-		if err := s.applyFirstValues(f); err != nil {
-			return server.Config{}, nil, err
+		if err := s.applyFirstValues(); err != nil {
+			return server.Config{}, err
 		}
 		p := &program{console: console{Stderr: io.Discard, Env: machine{}.lookupEnv}}
-		config, err := p.buildConfig(context.Background(), s, nil, slog.New(slog.DiscardHandler))
-		return config, retiredFlagWarnings(f), err
+		return p.buildConfig(context.Background(), s, nil, slog.New(slog.DiscardHandler))
 	}
 
-	c, warnings, err := configOf("--set lease=1s,disk-budget=1GiB --set backup-to=/a,b --set backup-retain=forever,user-rate=none")
+	c, err := configOf("--set lease=1s,disk-budget=1GiB --set backup-to=/a,b --set backup-retain=forever,user-rate=none")
 	rig.Must(t, err)
 	if c.Lease != time.Second || c.DiskBudget != 1<<30 || c.Backups.To != backup.Folder("/a,b") || c.Backups.Retain >= 0 ||
-		c.Tuning != (admin.Tuning{UserRate: -1}) || len(warnings) > 0 {
-		t.Errorf("%+v, with the warnings %q", c, warnings)
+		c.Tuning != (admin.Tuning{UserRate: -1}) {
+		t.Errorf("%+v", c)
 	}
 
 	if !c.TuneGC {
 		t.Error("`baton start` does not tune the garbage collector")
 	}
 
-	// A retired flag wins, and stays the node's own value.
-	c, warnings, err = configOf("--set replace-dead-after=1m,byte-budget=1GiB --replace-dead-after=1h --byte-budget=2GiB")
-	rig.Must(t, err)
-	if c.ReplaceDeadAfter != time.Hour || c.ByteBudget != 2<<30 || c.Tuning != (admin.Tuning{}) || len(warnings) != 2 {
-		t.Errorf("%+v, with the warnings %q", c, warnings)
-	}
-
 	for _, wrong := range []string{"spread", "spread=", "spread=maybe", "patience=1", "erase-within=1h", "AGE-SECRET-KEY-1=x"} {
-		if _, _, err := configOf("--set " + wrong); err == nil || strings.Contains(err.Error(), "SECRET") {
+		if _, err := configOf("--set " + wrong); err == nil || strings.Contains(err.Error(), "SECRET") {
 			t.Errorf("--set %s: %v", wrong, err)
 		}
 	}

@@ -38,7 +38,7 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: requireSubcommand,
 	}
-	cmd.AddCommand(newSnapshotPolicyCmd(con), withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotVerifyCmd(con),
+	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotVerifyCmd(con),
 		newSnapshotBaseCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotRehearseCmd(con),
 		newSnapshotKeygenCmd(con))
 	return cmd

@@ -22,7 +22,7 @@ func TestRehearsalLeavesNoTrace(t *testing.T) {
 	t.Chdir(t.TempDir())
 	dir, err := filepath.Abs("backups")
 	rig.Must(t, err)
-	m, stop := startForCommands(t, newMachine(t), "--init", "--name", "n1", "--backup-to", dir, "--backup-interval", "1s")
+	m, stop := startForCommands(t, newMachine(t), "--init", "--name", "n1", "--set=backup-to="+dir, "--set=backup-interval=1s")
 	m.expect(t, exitOK, "snapshot keygen key")
 	m["BATON_SECRET"] = strings.Repeat("ab", secretBytes)
 	m.await(t, "status", "no write is waiting")

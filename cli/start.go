@@ -29,33 +29,30 @@ import (
 
 // startFlags are the flags of "start".
 type startFlags struct {
-	name, cell, data, userAddr, mgmtAddr         string
-	advertiseHost, advertiseUser, advertiseMgmt  string
-	http, pki, zone, profile, app, logLevel      string
-	auditLog                                     string
-	join, voterNames                             []string
-	init                                         bool
-	expect, targetVoters                         int
-	replaceAfter                                 time.Duration
-	roles                                        []string
-	capacity, byteBudget, diskBudget, memory     uint64
-	confirmedReads, spread                       bool
-	lease, handlerTimeout, taskGrace, sleepAfter time.Duration
-	joinTokenFile                                string
-	supervise                                    bool
-	web                                          bool
-	webCert, webKey, webPage, webURL             string
-	trace                                        traceFlags
-	backup                                       backupFlags
-	webOrigins, trustedProxies                   []string
-	redis                                        redisFlags
-	auth, authIssuer, authAudience               string
-	authSessions                                 []string
-	userRate                                     rateFlag
-	authUserClaim                                string
-	firstValues                                  []string     // of --set
-	tuning                                       admin.Tuning // from firstValues
-	warnings                                     []string     // about the flags, for the node's log
+	name, cell, data, userAddr, mgmtAddr        string
+	advertiseHost, advertiseUser, advertiseMgmt string
+	http, pki, zone, profile, app, logLevel     string
+	auditLog                                    string
+	join, voterNames                            []string
+	init                                        bool
+	expect                                      int
+	roles                                       []string
+	capacity, byteBudget, diskBudget, memory    uint64
+	lease, taskGrace                            time.Duration
+	joinTokenFile                               string
+	supervise                                   bool
+	web                                         bool
+	webCert, webKey, webPage, webURL            string
+	trace                                       traceFlags
+	backup                                      backupFlags
+	webOrigins, trustedProxies                  []string
+	redis                                       redisFlags
+	auth, authIssuer, authAudience              string
+	authSessions                                []string
+	authUserClaim                               string
+	firstValues                                 []string     // of --set
+	tuning                                      admin.Tuning // from firstValues
+	warnings                                    []string     // about the flags, for the node's log
 }
 
 const (
@@ -88,10 +85,9 @@ func (p *program) newStartCmd() *cobra.Command {
 		{"Traces", s.trace.register},
 		{"Tuning", s.addTuningFlags},
 	})
-	s.addRetiredFlags(cmd.Flags())
 	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error {
-		s.warnings = append(retiredFlagWarnings(cmd.Flags()), accessWarnings(cmd.Flags())...)
-		if err := s.applyFirstValues(cmd.Flags()); err != nil {
+		s.warnings = accessWarnings(cmd.Flags())
+		if err := s.applyFirstValues(); err != nil {
 			return usageError{fmt.Errorf("--set: %w", err), "baton start"}
 		}
 		return p.start(ctx, s)
@@ -332,8 +328,6 @@ func (s *startFlags) checkMembership() error {
 	switch {
 	case s.expect < 0:
 		errs = append(errs, errors.New("--bootstrap-expect must not be negative"))
-	case s.targetVoters < 0:
-		errs = append(errs, errors.New("--target-voters must not be negative"))
 	case s.init && (len(s.join) > 0 || s.expect > 0 || !slices.Contains(s.roles, "server")):
 		errs = append(errs, errors.New("--init creates a cluster, so it excludes --join, --bootstrap-expect and --role worker"))
 	case !s.init && s.expect == 0 && len(s.join) == 0:
@@ -493,44 +487,37 @@ func (p *program) reloadOnHangup(ctx context.Context, node *server.Node, hangups
 // buildConfig converts the flags to a node's configuration, and applies the option Configure.
 func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.Mux, log *slog.Logger) (config server.Config, err error) {
 	config = server.Config{
-		Name:             s.name,
-		Cell:             s.cell,
-		Data:             s.data,
-		UserAddr:         s.userAddr,
-		MgmtAddr:         s.mgmtAddr,
-		AdvertiseHost:    s.advertiseHost,
-		AdvertiseUser:    s.advertiseUser,
-		AdvertiseMgmt:    s.advertiseMgmt,
-		PKI:              s.pki,
-		Zone:             s.zone,
-		Profile:          s.profile,
-		HTTPAddr:         s.http,
-		Tuning:           s.tuning,
-		TargetVoters:     s.targetVoters,
-		ReplaceDeadAfter: s.replaceAfter,
-		NoSpreading:      !s.spread,
-		Join:             s.join,
-		Expect:           s.expect,
-		Mux:              mux,
-		ByteBudget:       s.byteBudget,
-		ConfirmedReads:   s.confirmedReads,
-		UserRate:         int64(s.userRate),
-		Lease:            s.lease,
-		HandlerTimeout:   s.handlerTimeout,
-		TaskGrace:        s.taskGrace,
-		SleepAfter:       s.sleepAfter,
-		DiskBudget:       s.diskBudget,
-		MemoryLimit:      s.memory,
-		TuneGC:           true,
-		Web:              s.webConfig(p.page),
-		OnKill:           func() { os.Exit(killedCode) },
-		NonVoter:         !slices.Contains(s.roles, "server"),
-		Capacity:         s.capacity,
-		Version:          p.version(),
-		Log:              log,
+		Name:          s.name,
+		Cell:          s.cell,
+		Data:          s.data,
+		UserAddr:      s.userAddr,
+		MgmtAddr:      s.mgmtAddr,
+		AdvertiseHost: s.advertiseHost,
+		AdvertiseUser: s.advertiseUser,
+		AdvertiseMgmt: s.advertiseMgmt,
+		PKI:           s.pki,
+		Zone:          s.zone,
+		Profile:       s.profile,
+		HTTPAddr:      s.http,
+		Tuning:        s.tuning,
+		Join:          s.join,
+		Expect:        s.expect,
+		Mux:           mux,
+		ByteBudget:    s.byteBudget,
+		Lease:         s.lease,
+		TaskGrace:     s.taskGrace,
+		DiskBudget:    s.diskBudget,
+		MemoryLimit:   s.memory,
+		TuneGC:        true,
+		Web:           s.webConfig(p.page),
+		OnKill:        func() { os.Exit(killedCode) },
+		NonVoter:      !slices.Contains(s.roles, "server"),
+		Capacity:      s.capacity,
+		Version:       p.version(),
+		Log:           log,
 	}
 	if s.init {
-		config.Expect, config.ExpectedNodes = 1, cmp.Or(s.targetVoters, defaultVoters)
+		config.Expect, config.ExpectedNodes = 1, cmp.Or(int(s.tuning.TargetVoters), defaultVoters)
 	}
 	if config.Audit, err = newAuditLog(&p.console, s.auditLog, log); err != nil {
 		return config, err

@@ -14,15 +14,12 @@ import (
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
-// backupFlags are the first values of the backup policy, from "start --set" or from retired flags.
+// backupFlags are the first values of the backup policy, from "start --set".
 type backupFlags struct {
 	to, endpoint string
 	interval     time.Duration
-	retain       retainFlag
+	retain       time.Duration
 	encryptTo    []string
-	// every and keep are retired flags; see applyRetired.
-	every time.Duration
-	keep  int
 }
 
 func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
@@ -55,10 +52,7 @@ func (b *backupFlags) config() (*server.Backups, error) {
 	if err != nil {
 		return nil, fmt.Errorf("backup-to: %w", err)
 	}
-	backups := &server.Backups{To: target, Interval: b.interval, Retain: time.Duration(b.retain)}
-	if err := b.applyRetired(backups); err != nil {
-		return nil, err
-	}
+	backups := &server.Backups{To: target, Interval: b.interval, Retain: b.retain}
 	if err := backups.Check(); err != nil {
 		return nil, fmt.Errorf("backup-interval or backup-retain: %w", err)
 	}

@@ -8,14 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"github.com/baton-cluster/baton/admin"
 )
 
 const firstValuesHelp = "give a setting of a new cluster its first `NAME=VALUE`, as for baton settings set; may be repeated"
 
-// firstValueNames are the settings that a node's configuration can carry. Each was a flag of that name in release 0.3.
+// firstValueNames are the settings that a node's configuration can carry.
 var firstValueNames = []string{
 	"byte-budget", "disk-budget", "lease",
 	"target-voters", "replace-dead-after", "spread", "sleep-after", "handler-timeout", "user-rate", "confirmed-reads",
@@ -39,13 +37,9 @@ func splitSettings(values []string) (args []string) {
 	return args
 }
 
-// applyFirstValues copies the values of --set to the fields of s. A retired flag wins over the value with its name,
-// because a user of the Helm chart may have added that flag to override the chart.
-func (s *startFlags) applyFirstValues(f *pflag.FlagSet) error {
-	args := slices.DeleteFunc(splitSettings(s.firstValues), func(arg string) bool {
-		name, _ := cutSetting(arg)
-		return slices.Contains(firstValueNames, name) && f.Changed(name)
-	})
+// applyFirstValues copies the values of --set to the fields of s.
+func (s *startFlags) applyFirstValues() error {
+	args := splitSettings(s.firstValues)
 	c, err := parseSettings(args, admin.Limits{})
 	if err != nil {
 		return err
@@ -56,10 +50,9 @@ func (s *startFlags) applyFirstValues(f *pflag.FlagSet) error {
 		}
 	}
 	s.tuning = c.limits.Tuning
-	s.targetVoters = cmp.Or(int(s.tuning.TargetVoters), s.targetVoters)
-	s.byteBudget = cmp.Or(c.limits.ByteBudget, s.byteBudget)
-	s.diskBudget = cmp.Or(c.limits.DiskBudget, s.diskBudget)
-	s.lease = cmp.Or(time.Duration(c.limits.LeaseUS)*time.Microsecond, s.lease)
+	s.byteBudget = c.limits.ByteBudget
+	s.diskBudget = c.limits.DiskBudget
+	s.lease = time.Duration(c.limits.LeaseUS) * time.Microsecond
 	return s.backup.applyFirstValues(c.backup)
 }
 
@@ -77,7 +70,7 @@ func (b *backupFlags) applyFirstValues(c admin.BackupPolicyChange) error {
 		b.interval = time.Duration(*c.IntervalUS) * time.Microsecond
 	}
 	if c.RetainUS != nil {
-		b.retain = retainFlag(cmp.Or(time.Duration(*c.RetainUS)*time.Microsecond, retainForever))
+		b.retain = cmp.Or(time.Duration(*c.RetainUS)*time.Microsecond, retainForever)
 	}
 	if b.to == "" && (c.Endpoint != nil || c.IntervalUS != nil || c.RetainUS != nil) {
 		return errors.New("backup-endpoint, backup-interval and backup-retain need backup-to")

@@ -37,7 +37,7 @@ func (s *side) start(ctx context.Context, dir string, wrapper []string) error {
 	}
 	s.cluster = &nodes.Cluster{Cluster: c}
 	c.EnableWeb()
-	c.AddFlags("--spread=false") // release 0.3 has no --set
+	c.AddFlags("--set=spread=off")
 	c.SetProfile("lan")
 	c.SetLogLevel("info")
 	s.machines = map[*localcluster.Node]machine{}

@@ -23,7 +23,7 @@ func Start(ctx context.Context, program, dir, profile string) (*Cluster, error) 
 		return nil, err
 	}
 	c.EnableWeb()
-	c.AddFlags("--spread=false") // release 0.3 has no --set
+	c.AddFlags("--set=spread=off")
 	c.SetProfile(profile)
 	if err := c.Run(ctx); err != nil {
 		c.Close()

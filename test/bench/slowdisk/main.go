@@ -84,7 +84,7 @@ func (s *side) start(ctx context.Context) error {
 	}
 	s.cluster = &nodes.Cluster{Cluster: c}
 	c.SetProfile("lan")
-	c.AddFlags("--spread=false", "--memory-limit", memoryLimit) // release 0.3 has no --set
+	c.AddFlags("--set=spread=off", "--memory-limit", memoryLimit)
 	spare, err := localcluster.FindPorts(0)
 	if err != nil {
 		return err

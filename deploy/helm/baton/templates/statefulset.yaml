@@ -104,13 +104,6 @@ spec:
             {{- end }}
             {{- if .to }}
             - {{ printf "--set=backup-to=%s" .to | quote }}
-            {{- /* Values of the chart of 0.3. They may ask for a longer retention than the default. */}}
-            {{- with .every }}
-            - {{ printf "--backup-every=%v" . | quote }}
-            {{- end }}
-            {{- with .keep }}
-            - {{ printf "--backup-keep=%v" . | quote }}
-            {{- end }}
             {{- with .endpoint }}
             - {{ printf "--set=backup-endpoint=%s" . | quote }}
             {{- end }}
