@@ -31,17 +31,3 @@ type Failover struct {
 func (a *Client) Failovers(ctx context.Context) ([]Failover, error) {
 	return call(ctx, a, MethodFailovers, struct{}{})
 }
-
-// Killed is the result of Kill. At is by the clock of the node that received the request.
-type Killed struct {
-	Node   string    `json:"node"`
-	Leader bool      `json:"leader"` // it was the leader
-	At     time.Time `json:"at"`
-}
-
-// Kill ends a node's process at once, without a drain, to rehearse a failover. The request
-// must go to another node. It returns QUORUM_AT_RISK unless the cluster is healthy and can
-// lose a voter, and NOT_AUTHORISED if the node has no server.Config.OnKill.
-func (a *Client) Kill(ctx context.Context, node string) (Killed, error) {
-	return call(ctx, a, MethodKill, NodeRef{Node: node})
-}

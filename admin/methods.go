@@ -89,7 +89,6 @@ var (
 // Nodes and voters.
 var (
 	MethodFence          = Method[NodeRef, struct{}]{Path: "/v1/fence", Access: Changes, Leader: true}
-	MethodKill           = Method[NodeRef, Killed]{Path: "/v1/kill", Access: Changes, Once: true}
 	MethodLeave          = Method[NodeRef, ServerChange]{Path: "/v1/leave", Access: Changes, Once: true}
 	MethodTransferLeader = Method[NodeRef, struct{}]{Path: "/v1/raft/transfer-leader", Access: Changes, Leader: true, Once: true}
 	MethodPromote        = Method[NodeRef, ServerChange]{Path: "/v1/raft/promote", Access: Changes, Leader: true, Once: true}

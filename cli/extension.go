@@ -17,10 +17,6 @@ func (e extensionConsole) Run(body func(context.Context, []string) error) func(*
 	return e.con.wrapRun(body)
 }
 
-func (extensionConsole) RequireSubcommand(cmd *cobra.Command, args []string) error {
-	return requireSubcommand(cmd, args)
-}
-
 func (e extensionConsole) Print(v any, text func(io.Writer)) { e.con.print(v, text) }
 func (e extensionConsole) Logf(format string, args ...any)   { e.con.logf(format, args...) }
 func (extensionConsole) FormatMicros(us int64) string        { return formatMicros(us) }

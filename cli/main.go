@@ -1,6 +1,6 @@
 // Package cli is Baton's command line. The binary bin/baton calls it, and so can a program of your
 // own: its "start" command then runs a node with your handlers, and it has the commands that
-// operate a cluster, too. Package extras adds new, demo, bench and drill.
+// operate a cluster, too. Package extras adds new, demo and bench.
 package cli
 
 import (

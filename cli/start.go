@@ -409,10 +409,6 @@ func (s *startFlags) newAuthorizer(
 	)
 }
 
-// killedCode is the exit code of a node that a drill kills. A shell reports the same code for
-// SIGKILL.
-const killedCode = 128 + 9
-
 type startedJSON struct {
 	Name     string `json:"name"`
 	ID       string `json:"id"`
@@ -510,7 +506,6 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 		MemoryLimit:   s.memory,
 		TuneGC:        true,
 		Web:           s.webConfig(p.page),
-		OnKill:        func() { os.Exit(killedCode) },
 		NonVoter:      !slices.Contains(s.roles, "server"),
 		Capacity:      s.capacity,
 		Version:       p.version(),

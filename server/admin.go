@@ -70,7 +70,7 @@ func (n *Node) openOperator(context.Context) error {
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later
-			Leave:       n.leaveAndClose, Kill: n.cfg.OnKill, Release: n.worker.Release,
+			Leave:       n.leaveAndClose, Release: n.worker.Release,
 		},
 	})
 	n.dashboard = newDashboard(n.operator, n.findAPIToken, n.gate, n.cfg.Log)

@@ -148,10 +148,6 @@ type Config struct {
 	// deferred. It is not called for an emergency move or after a crash.
 	ConfirmMove func(ctx context.Context, m MoveOffer) Confirmation
 	tail        *monitor.LogTail // the latest log records
-	// OnKill, if set, must end the process at once and never return. It is called
-	// when an operator rehearses a failover (admin.Client.Kill). If it is nil,
-	// the node refuses that request.
-	OnKill func()
 	// HoldNotice, if set, receives this node's death notice, with its recipients,
 	// whenever either changes. The notice must be sent when the node's process
 	// has ended, and never before. By default the process's supervisor holds it;

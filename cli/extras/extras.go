@@ -1,5 +1,5 @@
 // Package extras has the commands of bin/baton that package cli leaves out, so that a program links them only if it wants
-// them: new, demo, bench, drill and test-engine.
+// them: new, demo, bench and test-engine.
 package extras
 
 import (
@@ -17,7 +17,7 @@ func Register() {
 	cliext.Commands = func(con cliext.Console) map[string][]*cobra.Command {
 		return map[string][]*cobra.Command{
 			"Run":     {newProjectCmd(con), newDemoCmd(con), newTestEngineCmd(con)},
-			"Measure": {newBenchCmd(con), newDrillCmd(con)},
+			"Measure": {newBenchCmd(con)},
 		}
 	}
 }

@@ -48,7 +48,6 @@ var aftermaths = map[string]aftermath{
 	admin.MethodAbortMigration.Path:    {overBecause: "the move has ended"},
 	admin.MethodUndrain.Path:           {overBecause: "the node serves as any other"},
 	admin.MethodFence.Path:             {overBecause: "the node registers again"},
-	admin.MethodKill.Path:              {overBecause: "the node starts again"},
 	admin.MethodTransferLeader.Path:    {overBecause: "any voter may lead"},
 	admin.MethodBalanceCells.Path:      {overBecause: "it ends when the cells have their shares"},
 	admin.MethodRevokeJoinToken.Path:   {overBecause: "the lock-out removes all join tokens anyway"},

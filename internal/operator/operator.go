@@ -102,8 +102,6 @@ type Local struct {
 	Release func(session string)
 	// Leave takes the node out of the cluster, and closes it shortly after it has returned nil.
 	Leave func(context.Context) error
-	// Kill ends the process at once. It is nil if the program does not allow that.
-	Kill func()
 }
 
 // Config holds the dependencies of an Operator. All fields are required.

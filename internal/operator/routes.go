@@ -71,7 +71,6 @@ func (o *Operator) addRoutes() {
 	addClusterRoute(o, admin.MethodUpdateJob, o.updateJob, requireCell(o, admin.MethodUpdateJob))
 
 	addNodeRoute(o, admin.MethodFence, o.fenceNode, nodeOfRef)
-	addLocalRoute(o, admin.MethodKill, jsonRoute(whenReady(o, o.killNode))) // forwarding could choose the victim
 	addNodeRoute(o, admin.MethodLeave, o.makeNodeLeave, nodeOfRef)
 	addClusterRoute(o, admin.MethodTransferLeader, o.transferLeader, requireCell(o, admin.MethodTransferLeader))
 	addNodeRoute(o, admin.MethodPromote, o.promoteServer, nodeOfRef)
@@ -119,7 +118,6 @@ var (
 	callIntervals = peer.Method[intervalsReq, []admin.OwnershipInterval]{Name: "node.servings", ServedBy: peer.AnyNode}
 	callConns     = peer.Method[admin.ConnectionFilter, []admin.ConnectionInfo]{Name: "node.conns", ServedBy: peer.AnyNode}
 	callMoveConn  = peer.Method[admin.ConnMoveReq, []admin.MigrationInfo]{Name: "node.move-connection", ServedBy: peer.AnyNode}
-	callKill      = peer.Method[killReq, struct{}]{Name: "node.kill", ServedBy: peer.AnyNode}
 	callLeave     = peer.Method[admin.NodeRef, admin.ServerChange]{Name: "node.leave", ServedBy: peer.AnyNode}
 	callCatchUp   = peer.Method[struct{}, struct{}]{Name: "node.catch-up", ServedBy: peer.AnyNode}
 	callRelease   = peer.Method[admin.SessionRef, struct{}]{Name: "node.release", ServedBy: peer.NodeOfOwnCell}
@@ -135,7 +133,6 @@ func (o *Operator) registerPeerCalls() {
 	callConns.Register(s, whenReady(o, o.localConnections))
 	callMoveConn.Register(s, whenReady(o, o.moveConnection))
 	callRelease.Register(s, releases{&o.cfg}.serve)
-	callKill.Register(s, o.serveKill)
 	callLeave.Register(s, whenReady(o, o.makeNodeLeave))
 	callHash.Register(s, func(_ context.Context, req *wire.StateHashReq) (*wire.StateHashResp, error) {
 		return o.stateHash(req.GetIndex())
@@ -191,7 +188,7 @@ type guardedRoute struct {
 // needsCurrentState reports whether a method could wait for a quorum, and then act for a caller whom the cluster has revoked
 // meanwhile (P7). The leader checks the callers of its own methods, and the others here must work without a quorum.
 func needsCurrentState[Req, Resp any](m admin.Method[Req, Resp]) bool {
-	withoutQuorum := []string{admin.MethodDebug.Path, admin.MethodAudit.Path, admin.MethodKill.Path}
+	withoutQuorum := []string{admin.MethodDebug.Path, admin.MethodAudit.Path}
 	return m.Access != admin.Inspects && !m.Leader && !slices.Contains(withoutQuorum, m.Path)
 }
 

@@ -22,8 +22,6 @@ var DemoMux func(node string) *handlers.Mux
 type Console interface {
 	// Run adapts a command's body to cobra's RunE.
 	Run(body func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error
-	// RequireSubcommand is the RunE of a command that only has subcommands.
-	RequireSubcommand(cmd *cobra.Command, args []string) error
 	// Print prints v as JSON if --json is set, and otherwise calls text with standard output.
 	Print(v any, text func(io.Writer))
 	// Logf prints a line of progress, unless --quiet is set.

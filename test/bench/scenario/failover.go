@@ -18,6 +18,9 @@ import (
 	"github.com/baton-cluster/baton/test/bench/harness"
 )
 
+// failoverTimeout is how long the benchmark waits for a killed node's sessions to be served again.
+const failoverTimeout = 30 * time.Second
+
 const (
 	// stableFor is how long the cluster must be healthy before the next kill. It exceeds the
 	// longest lease, 5 s, plus the allowed clock drift.
@@ -166,7 +169,7 @@ func (b *failoverBench) killNode(ctx context.Context, machine bool) (killJSON, e
 	at := time.Now()
 	n.Process.Kill()
 	b.survivors.CallNow(owned)
-	wait, cancel := context.WithTimeout(ctx, demo.FailoverTimeout)
+	wait, cancel := context.WithTimeout(ctx, failoverTimeout)
 	took, missing := b.survivors.WaitServed(wait, owned, at)
 	heard, missingListeners := b.survivors.WaitServed(wait, listeners, at)
 	cancel()
