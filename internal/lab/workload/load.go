@@ -308,3 +308,7 @@ func ReadVersion(ctx context.Context, s *baton.Session, key string, options ...b
 	n, err := parseVersion(v.Value)
 	return n, r, err
 }
+
+// CallTimeout is the timeout of a call. Each call must succeed despite a
+// failover; a call that times out is reported.
+const CallTimeout = time.Minute

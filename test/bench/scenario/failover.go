@@ -74,14 +74,14 @@ type killJSON struct {
 	Unserved int             `json:"unserved"` // sessions that were not served again in time
 	ServedUS admin.Quantiles `json:"served_us"`
 	HeardUS  admin.Quantiles `json:"heard_us"` // time until listening sessions learned of their new owner
-	Timeline demo.Timeline   `json:"timeline"`
+	Timeline Timeline        `json:"timeline"`
 }
 
 // failoverBench holds the state of one run of the failover scenario.
 type failoverBench struct {
 	*options
 	cluster   *localcluster.Cluster
-	survivors *workload.Survivors
+	survivors *Survivors
 	rng       *rand.Rand
 }
 
@@ -93,7 +93,7 @@ func benchFailover(ctx context.Context, o *options) error {
 		return err
 	}
 	defer f.Close()
-	b := &failoverBench{options: o, cluster: f, survivors: workload.NewSurvivors(o.think), rng: rand.New(rand.NewPCG(o.seed, 0))}
+	b := &failoverBench{options: o, cluster: f, survivors: NewSurvivors(o.think), rng: rand.New(rand.NewPCG(o.seed, 0))}
 	b.survivors.Listeners = true
 	defer b.survivors.Close()
 	if err := b.openSessions(ctx); err != nil {
@@ -182,7 +182,7 @@ func (b *failoverBench) killNode(ctx context.Context, machine bool) (killJSON, e
 	defer cancel()
 	_ = b.cluster.WithAdmin(request, func(ctx context.Context, a *admin.Client) error {
 		all, err := a.Failovers(ctx)
-		k.Timeline = demo.FindTimeline(all, n.Name, at)
+		k.Timeline = FindTimeline(all, n.Name, at)
 		return err
 	})
 	k.Timeline.ServedUS = k.ServedUS.Max
@@ -230,7 +230,7 @@ func (out *failoverJSON) countUnserved() (n int) {
 	return n
 }
 
-func (out *failoverJSON) summarize(v *workload.Survivors) {
+func (out *failoverJSON) summarize(v *Survivors) {
 	out.Calls, out.Lost, out.Duplicated, out.Refused = v.Calls.Load(), v.Lost.Load(), v.Duplicated.Load(), v.Refused.Load()
 	out.Why = v.LastFailure()
 	if len(out.Kills) == 0 {

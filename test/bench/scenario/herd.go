@@ -51,7 +51,7 @@ type herdJSON struct {
 	Leader   bool            `json:"leader"` // the killed node was the leader
 	ServedUS admin.Quantiles `json:"served_us"`
 	Unserved int             `json:"unserved"`
-	Timeline demo.Timeline   `json:"timeline"`
+	Timeline Timeline        `json:"timeline"`
 	// Arrivals counts the handshakes that the kill caused at the surviving nodes. It is nil if one
 	// of them did not report its counters.
 	Arrivals *arrivalsJSON `json:"arrivals,omitempty"`
@@ -83,7 +83,7 @@ type herdJSON struct {
 type herdBench struct {
 	*options
 	cluster   *localcluster.Cluster
-	survivors *workload.Survivors
+	survivors *Survivors
 	victim    *localcluster.Node
 	out       herdJSON
 }
@@ -102,7 +102,7 @@ func benchHerd(ctx context.Context, o *options) error {
 		return err
 	}
 	defer f.Close()
-	b := &herdBench{options: o, cluster: f, survivors: workload.NewSurvivors(o.thinkTime(o.clients, herdThinkTime))}
+	b := &herdBench{options: o, cluster: f, survivors: NewSurvivors(o.thinkTime(o.clients, herdThinkTime))}
 	b.out = herdJSON{Op: o.op, Clients: o.clients, Standby: o.standby, Profile: o.profile}
 	defer b.survivors.Close()
 	if err := b.prepareClients(ctx); err != nil {
@@ -210,14 +210,14 @@ func (b *herdBench) killAndMeasure(ctx context.Context) {
 	out.Arrivals = countArrivals(before, fetchConnCounts(ctx, f, localcluster.Size-1), b.victim.Name)
 	_ = f.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 		all, err := a.Failovers(ctx)
-		out.Timeline = demo.FindTimeline(all, b.victim.Name, at)
+		out.Timeline = FindTimeline(all, b.victim.Name, at)
 		return err
 	})
 	out.Timeline.ServedUS = out.ServedUS.Max
 }
 
 // sumDialStats adds up the failed and refused dials of all clients.
-func sumDialStats(v *workload.Survivors) (sum baton.ClientStats) {
+func sumDialStats(v *Survivors) (sum baton.ClientStats) {
 	for _, c := range v.Clients {
 		st := c.Stats()
 		sum.Failed += st.Failed

@@ -1,4 +1,4 @@
-package workload
+package main
 
 import (
 	"context"
@@ -12,11 +12,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/internal/lab/workload"
 )
-
-// CallTimeout is the timeout of a call. Each call must succeed despite a
-// failover; a call that times out is reported.
-const CallTimeout = time.Minute
 
 // servedPollEvery is how often WaitServed checks whether sessions are served again.
 const servedPollEvery = 20 * time.Millisecond
@@ -65,7 +62,7 @@ func (v *Survivors) Open(ctx context.Context, n int, place func(i int) string) e
 	run := fmt.Sprintf("%08x", rand.Uint32())
 	v.all = make([]*Survivor, n)
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(4 * OpenersMax)
+	g.SetLimit(4 * workload.OpenersMax)
 	for i := range n {
 		g.Go(func() error {
 			s, err := v.Clients[i%len(v.Clients)].Open(
@@ -116,7 +113,7 @@ func (v *Survivors) pause(ctx context.Context, rng *rand.Rand, sv *Survivor) boo
 }
 
 func (v *Survivors) call(ctx context.Context, sv *Survivor) {
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, workload.CallTimeout)
 	defer cancel()
 	sum, r, err := sv.s.Incr(ctx, checker.KeyCounter, 1)
 	v.Calls.Add(1)
@@ -220,10 +217,10 @@ func (v *Survivors) WaitServed(ctx context.Context, owned map[*Survivor]uint64, 
 func (v *Survivors) Finish(ctx context.Context) {
 	v.loops.Wait()
 	var g errgroup.Group
-	g.SetLimit(4 * OpenersMax)
+	g.SetLimit(4 * workload.OpenersMax)
 	for _, sv := range v.all {
 		g.Go(func() error {
-			sum, _, err := ReadVersion(ctx, sv.s, checker.KeyCounter)
+			sum, _, err := workload.ReadVersion(ctx, sv.s, checker.KeyCounter)
 			v.mu.Lock()
 			defer v.mu.Unlock()
 			if err != nil {

@@ -1,10 +1,11 @@
-package demo
+package main
 
 import (
 	"fmt"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/lab/demo"
 )
 
 // Timeline holds the times of a failover's steps, in microseconds since the kill. 0 means unknown.
@@ -41,13 +42,11 @@ func FindTimeline(all []admin.Failover, node string, killed time.Time) (t Timeli
 func (t Timeline) String() string {
 	return fmt.Sprintf(
 		"killed 0, suspected %s (%s), promises out %s, fenced %s, assigned %s, served %s",
-		FormatMicros(
-			t.SuspectedUS,
-		),
+		demo.FormatMicros(t.SuspectedUS),
 		t.Why,
-		FormatMicros(t.PromisesOutUS),
-		FormatMicros(t.FencedUS),
-		FormatMicros(t.AssignedUS),
-		FormatMicros(t.ServedUS),
+		demo.FormatMicros(t.PromisesOutUS),
+		demo.FormatMicros(t.FencedUS),
+		demo.FormatMicros(t.AssignedUS),
+		demo.FormatMicros(t.ServedUS),
 	)
 }
