@@ -12,8 +12,10 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/checker"
-	"github.com/baton-cluster/baton/internal/lab/workload"
 )
+
+// ledgerReaders is how many sessions of a ledger are read at once.
+const ledgerReaders = 16
 
 const verifyEvery = 2 * time.Second
 
@@ -221,10 +223,10 @@ func (u *clientFlags) checkLedger(ctx context.Context, h checker.History) (found
 	h.Ops, h.Deliveries, h.Interrupted = ops, nil, true
 	finals := make([]checker.Final, len(h.Keys))
 	var g errgroup.Group
-	g.SetLimit(workload.OpenersMax)
+	g.SetLimit(ledgerReaders)
 	for i, k := range h.Keys {
 		g.Go(func() error {
-			finals[i] = workload.ReadFinal(ctx, c, k, "any", u.timeout)
+			finals[i] = checker.ReadFinal(ctx, c, k, "any", u.timeout)
 			return nil
 		})
 	}

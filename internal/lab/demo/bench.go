@@ -171,7 +171,7 @@ func (b *bencher) writeValues(ctx context.Context) error {
 	g.SetLimit(4 * workload.OpenersMax)
 	for _, s := range b.sessions {
 		g.Go(func() error {
-			_, err := s.Put(ctx, checker.KeyRegister, append(workload.EncodeVersion(0, 0), b.value...))
+			_, err := s.Put(ctx, checker.KeyRegister, append(checker.EncodeVersion(0, 0), b.value...))
 			return err
 		})
 	}
@@ -249,14 +249,14 @@ func (b *bencher) callOnce(ctx context.Context, s *baton.Session, op string, ver
 	case "put":
 		kind = checker.KindPut
 		call = func() (int64, baton.Reply, error) {
-			r, err := s.Put(ctx, checker.KeyRegister, append(workload.EncodeVersion(version, 0), b.value...))
+			r, err := s.Put(ctx, checker.KeyRegister, append(checker.EncodeVersion(version, 0), b.value...))
 			return version, r, err
 		}
 	case "get":
 		kind = checker.KindGet
 		call = func() (int64, baton.Reply, error) {
 			var v int64
-			v, r, err = workload.ReadVersion(ctx, s, checker.KeyRegister, b.queryOptions()...)
+			v, r, err = checker.ReadVersion(ctx, s, checker.KeyRegister, b.queryOptions()...)
 			return v, r, err
 		}
 	default:

@@ -9,7 +9,6 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/lab/workload"
 )
 
 // observers is an extra client that reads shared sessions at one node, and keeps waiting for that
@@ -62,7 +61,7 @@ func (d *demo) attachObservers(ctx context.Context, n *localcluster.Node) *obser
 
 func (o *observers) read(ctx context.Context, s *baton.Session) error {
 	return o.ledger.RunAndRecord(s.ID(), checker.KindCount, func() (int64, baton.Reply, error) {
-		return workload.ReadVersion(ctx, s, checker.KeyCounter)
+		return checker.ReadVersion(ctx, s, checker.KeyCounter)
 	})
 }
 

@@ -116,7 +116,7 @@ func (d *demo) readAllFinal(ctx context.Context, h *checker.History) []checker.F
 				continue
 			}
 			g.Go(func() error {
-				r := workload.ReadFinal(ctx, c, k, n.Name, finalReadTimeout)
+				r := checker.ReadFinal(ctx, c, k, n.Name, finalReadTimeout)
 				mu.Lock()
 				defer mu.Unlock()
 				out = append(out, r)

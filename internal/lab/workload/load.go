@@ -3,13 +3,11 @@
 package workload
 
 import (
-	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -193,7 +191,7 @@ func (l *Load) runIncrLoop(ctx context.Context, ls *loadSession, rng *rand.Rand)
 func (l *Load) push(ctx context.Context, ls *loadSession) error {
 	n := ls.pushes.Add(1)
 	return l.Ledger.RunAndRecord(ls.ID, checker.KindPush, func() (int64, baton.Reply, error) {
-		r, err := ls.s.Push(ctx, EncodeVersion(n, 0))
+		r, err := ls.s.Push(ctx, checker.EncodeVersion(n, 0))
 		return n, r, err
 	})
 }
@@ -211,18 +209,18 @@ func (l *Load) runMixedLoop(ctx context.Context, ls *loadSession, rng *rand.Rand
 		switch choice {
 		case 0, 1, 2:
 			version++
-			value := EncodeVersion(version, rng.IntN(fillerMax))
+			value := checker.EncodeVersion(version, rng.IntN(fillerMax))
 			err = l.Ledger.RunAndRecord(ls.ID, checker.KindPut, func() (int64, baton.Reply, error) {
 				r, err := ls.s.Put(ctx, checker.KeyRegister, value)
 				return version, r, err
 			})
 		case 3, 4:
 			err = l.Ledger.RunAndRecord(ls.ID, checker.KindGet, func() (int64, baton.Reply, error) {
-				return ReadVersion(ctx, ls.s, checker.KeyRegister)
+				return checker.ReadVersion(ctx, ls.s, checker.KeyRegister)
 			})
 		case 5, 6:
 			err = l.Ledger.RunAndRecord(ls.ID, checker.KindCount, func() (int64, baton.Reply, error) {
-				return ReadVersion(ctx, ls.s, checker.KeyCounter)
+				return checker.ReadVersion(ctx, ls.s, checker.KeyCounter)
 			})
 		default:
 			err = l.push(ctx, ls)
@@ -279,34 +277,6 @@ func (l *Load) Close() {
 	for _, c := range l.Clients {
 		_ = c.Close()
 	}
-}
-
-// EncodeVersion encodes a number, followed by filler bytes of padding.
-func EncodeVersion(v int64, filler int) []byte {
-	out := strconv.AppendInt(nil, v, 10)
-	out = append(out, ' ')
-	return append(out, bytes.Repeat([]byte{'x'}, filler)...)
-}
-
-// parseVersion reads the number that a value begins with.
-func parseVersion(b []byte) (int64, error) {
-	head, _, _ := bytes.Cut(b, []byte{' '})
-	return strconv.ParseInt(string(head), 10, 64)
-}
-
-// ReadVersion reads a key with a number. A key that was never written counts as
-// 0.
-func ReadVersion(ctx context.Context, s *baton.Session, key string, options ...baton.QueryOption) (int64, baton.Reply, error) {
-	v, err := s.Get(ctx, key, options...)
-	if err != nil {
-		return 0, baton.Reply{}, err
-	}
-	r := baton.Reply{Epoch: v.Epoch, Change: v.Index, Node: v.Owner, Leased: v.Leased, At: v.At}
-	if !v.Found {
-		return 0, r, nil
-	}
-	n, err := parseVersion(v.Value)
-	return n, r, err
 }
 
 // CallTimeout is the timeout of a call. Each call must succeed despite a

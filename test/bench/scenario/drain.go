@@ -166,7 +166,7 @@ func (d *drainBench) prepareSessions(ctx context.Context) error {
 				return err
 			}
 			return d.ledger.RunAndRecord(s.ID(), checker.KindPut, func() (int64, baton.Reply, error) {
-				r, err := s.Put(ctx, checker.KeyRegister, append(workload.EncodeVersion(1, 0), d.value...))
+				r, err := s.Put(ctx, checker.KeyRegister, append(checker.EncodeVersion(1, 0), d.value...))
 				return 1, r, err
 			})
 		})
@@ -330,8 +330,8 @@ func (d *drainBench) checkOutcome(ctx context.Context, r admin.DrainReport) (dra
 		g.Go(func() error {
 			f := checker.Final{Session: s.ID(), Through: s.Owner().Name}
 			var err error
-			if f.Counter, _, err = workload.ReadVersion(ctx, s, checker.KeyCounter); err == nil {
-				f.Version, _, err = workload.ReadVersion(ctx, s, checker.KeyRegister)
+			if f.Counter, _, err = checker.ReadVersion(ctx, s, checker.KeyCounter); err == nil {
+				f.Version, _, err = checker.ReadVersion(ctx, s, checker.KeyRegister)
 			}
 			if err != nil {
 				f.Err = err.Error()

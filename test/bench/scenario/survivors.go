@@ -220,7 +220,7 @@ func (v *Survivors) Finish(ctx context.Context) {
 	g.SetLimit(4 * workload.OpenersMax)
 	for _, sv := range v.all {
 		g.Go(func() error {
-			sum, _, err := workload.ReadVersion(ctx, sv.s, checker.KeyCounter)
+			sum, _, err := checker.ReadVersion(ctx, sv.s, checker.KeyCounter)
 			v.mu.Lock()
 			defer v.mu.Unlock()
 			if err != nil {
