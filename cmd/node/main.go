@@ -1,4 +1,4 @@
-// Command node is a whole Baton node with handlers in Go. It has all commands of baton:
+// Command node is a whole Baton node with handlers in Go. It has the commands that run and operate a cluster:
 //
 //	node dev      three nodes on this machine
 //	node start    one node of a cluster
@@ -10,7 +10,6 @@ package main
 
 import (
 	"github.com/baton-cluster/baton/cli"
-	"github.com/baton-cluster/baton/cli/extras"
 	"github.com/baton-cluster/baton/cmd/node/chat"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/server"
@@ -20,13 +19,12 @@ import (
 var version string
 
 func main() {
-	// The commands bench and drill call the key-value methods, which let each client write the keys of its session. If
-	// your handlers keep their state in keys, begin with handlers.NewMux instead.
+	// The commands "session put" and "baton bench" call the key-value methods, which let each client
+	// write the keys of its session. If your handlers keep their state in keys, begin with handlers.NewMux instead.
 	mux := handlers.KV()
 	addHandlers := func(config *server.Config) error {
 		chat.Handle(mux, config.Name)
 		return nil
 	}
-	extras.Register() // new, demo, bench and drill; without them the program is smaller
 	cli.Main(mux, cli.Configure(addHandlers), cli.Version(version))
 }

@@ -66,12 +66,12 @@ func TestServerLinksNoS3Client(t *testing.T) {
 	}
 }
 
-// TestApplicationsLinkNoDemo: only the programs that import cli/extras have the commands demo, bench, drill and test-engine.
+// TestApplicationsLinkNoDemo: only the programs that import cli/extras have the commands demo, bench and test-engine.
 func TestApplicationsLinkNoDemo(t *testing.T) {
 	t.Chdir(root)
-	out, err := exec.Command("go", "list", "-deps", "./examples/server", "./examples/agent").Output()
+	out, err := exec.Command("go", "list", "-deps", "./cmd/node", "./examples/server", "./examples/agent").Output()
 	rig.Must(t, err)
-	for _, pkg := range []string{"internal/lab/demo", "internal/lab/testengine"} {
+	for _, pkg := range []string{"internal/lab/demo", "internal/lab/workload", "internal/lab/testengine"} {
 		if strings.Contains(string(out), module+"/"+pkg) {
 			t.Errorf("a program that calls cli.Main links %s", pkg)
 		}
