@@ -110,7 +110,7 @@ type TargetProblem struct {
 
 // SaveSnapshot writes a backup of the cluster's state to w, with all writes that were
 // acknowledged before the call. The backup contains the sessions' state, and only hashes of their
-// secrets. It is encrypted if the cluster's [BackupPolicy] has keys. It has a checksum: see `baton snapshot inspect`.
+// secrets. It is encrypted if the cluster's [BackupPolicy] has keys. It has a checksum: see `baton snapshot verify`.
 // It fails with BAD_REQUEST if a lock-out has revoked all keys of the policy, until they are set again.
 // With several cells it is a tar archive with a file for each cell, and fails with RETRY while a cell is down;
 // [Client.InCell] selects the file of one cell.

@@ -171,7 +171,7 @@ func TestContract(t *testing.T) {
 	}
 	check("id:s token:s expires_at:t expires_in_us:i", "join-token", "create")
 	check("", "snapshot", "save", filepath.Join(dir, "snap"))
-	check("", "snapshot", "inspect", filepath.Join(dir, "snap"))
+	check("", "snapshot", "verify", filepath.Join(dir, "snap"))
 	ledger := filepath.Join(dir, "ledger")
 	for _, op := range []string{"put", "get", "mixed", "echo"} {
 		paced := check(

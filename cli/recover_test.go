@@ -61,7 +61,7 @@ func (d *disaster) checkSaveTargets(backup string) {
 		}
 	}
 	for _, data := range []string{string(<-piped), d.run(exitOK, "snapshot", "save", "-", "--json").stdout} {
-		if r := runBaton(nil, data, "snapshot", "inspect", "-"); r.code != exitOK {
+		if r := runBaton(nil, data, "snapshot", "verify", "-"); r.code != exitOK {
 			t.Errorf("a streamed backup: %s", r.stderr)
 		}
 	}
@@ -96,7 +96,7 @@ func TestLostQuorum(t *testing.T) {
 	d.run(exitOK, "session", "put", "cart", "colour", "red")
 	backup := filepath.Join(d.Dir, "sessions.snap")
 	saved := d.run(exitOK, "snapshot", "save", backup, "--json").fields(t)
-	if again := d.run(exitOK, "snapshot", "inspect", backup, "--json").
+	if again := d.run(exitOK, "snapshot", "verify", backup, "--json").
 		fields(t); again["state_hash"] != saved["state_hash"] ||
 		d.number(again, "sessions") != 1 {
 		t.Errorf("the backup holds %v, it was saved as %v", again, saved)
@@ -214,7 +214,7 @@ func TestBadBackups(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{
-		{"snapshot", "inspect", bad},
+		{"snapshot", "verify", bad},
 		{"snapshot", "restore", bad, "--name", "n1", "--data", filepath.Join(dir, "n1"), "--mgmt-addr", "127.0.0.1:1", "--pki", certs},
 	} {
 		r := runBaton(nil, "", append(args, "--json")...)

@@ -50,7 +50,7 @@ func TestRestoreSessionsFromEncryptedBackup(t *testing.T) {
 	if err := os.WriteFile("changed.snap", file, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, read := range []string{"snapshot inspect ", "session restore cart-1 --from ", "session export cart-1 --from ", "snapshot restore --init --name n --data new --mgmt-addr 127.0.0.1:1 "} {
+	for _, read := range []string{"snapshot verify ", "session restore cart-1 --from ", "session export cart-1 --from ", "snapshot restore --init --name n --data new --mgmt-addr 127.0.0.1:1 "} {
 		m.expect(t, exitRefused, read+"b.snap", "--backup-key-file")
 		m.expect(t, exitRefused, read+"b.snap --backup-key-file other", "another key")
 		m.expect(t, exitRefused, read+"changed.snap --backup-key-file key", "damaged")
@@ -156,6 +156,6 @@ func backUpThreeCells(t *testing.T) {
 	first.await(t, "session export copy --from backups --backup-key-file key")
 	first.await(t, "status", "encrypted backups", "no write is waiting")
 	first.expect(t, exitOK, "snapshot verify backups --backup-key-file key --live", "cell b: verified")
-	first.expect(t, exitOK, "snapshot rehearse backups --backup-key-file key", "cell c: restored", "read 9 sessions")
-	first.expect(t, exitOK, "snapshot rehearse all.snap --backup-key-file key", "cell c: restored", "read 8 sessions")
+	first.expect(t, exitOK, "snapshot verify --restore backups --backup-key-file key", "cell c: restored", "read 9 sessions")
+	first.expect(t, exitOK, "snapshot verify --restore all.snap --backup-key-file key", "cell c: restored", "read 8 sessions")
 }

@@ -14,8 +14,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/server/backup"
@@ -33,14 +31,13 @@ func newSnapshotCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
 		Short: "Back up the whole cluster's state, and make a new cluster of a backup",
-		Example: "  baton snapshot save sessions.snap\n  baton snapshot inspect sessions.snap\n" +
+		Example: "  baton snapshot save sessions.snap\n  baton snapshot verify sessions.snap\n" +
 			"  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401",
 		Args: cobra.ArbitraryArgs,
 		RunE: requireSubcommand,
 	}
 	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotVerifyCmd(con),
-		newSnapshotBaseCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotRehearseCmd(con),
-		newSnapshotKeygenCmd(con))
+		newSnapshotBaseCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
 	return cmd
 }
 
@@ -114,59 +111,6 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 		return saveSnapshot(ctx, con, download{a, keys, findLocalData(con), r.timeout}, args[0])
 	})
 	return cmd
-}
-
-func newSnapshotInspectCmd(con *console) *cobra.Command {
-	var source sourceFlags
-	cmd := &cobra.Command{
-		Use:     "inspect SOURCE",
-		Short:   "Read a backup at one moment, and print a summary",
-		Long:    snapshotSourceHelp,
-		Example: "  baton snapshot inspect sessions.snap --json\n  baton snapshot inspect s3://backups/shop",
-		Args:    cobra.ExactArgs(1),
-	}
-	source.addFlags(cmd.Flags())
-	source.addMomentFlags(cmd.Flags())
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		info, err := source.inspect(ctx, con, args[0])
-		if err == nil {
-			con.print(info, func(w io.Writer) { printBackupText(w, info) })
-		}
-		return err
-	})
-	return cmd
-}
-
-// inspect verifies and describes the backup at source.
-func (s *sourceFlags) inspect(ctx context.Context, con *console, source string) (info recovery.SnapshotInfo, err error) {
-	a, err := s.openArchive(ctx, source)
-	if err != nil {
-		return info, err
-	}
-	if a == nil {
-		err = s.open(ctx, con, source, func(b openedBackup) (err error) {
-			info, err = recovery.InspectSnapshot(b, b.keys...)
-			info.Bytes = cmp.Or(info.Bytes, b.bytes)
-			return err
-		})
-		return info, err
-	}
-	plan, err := s.plan(a, admin.Status{}, "")
-	if err != nil {
-		return info, err
-	}
-	err = a.replayEach(ctx, con, plan, func(_ *archive.Reader, _ archive.Cut, state *fsm.FSM) (bool, error) {
-		return true, readAsBackup(ctx, state, func(r io.Reader) error {
-			cell, err := recovery.InspectSnapshot(r)
-			if info.ClusterID == "" {
-				info = cell
-			} else {
-				info.OtherCells = append(info.OtherCells, cell)
-			}
-			return err
-		})
-	})
-	return info, err
 }
 
 // addNewClusterFlags adds the flags that "snapshot restore" and "recover" share; both create a new

@@ -52,10 +52,6 @@ func (f *momentFlag) isSet() bool { return f.String() != "" }
 // addMomentFlags adds the flags that choose a state in a continuous backup.
 func (s *sourceFlags) addMomentFlags(f *pflag.FlagSet) {
 	f.Var(&s.at, "at", "the moment in a continuous backup: a time such as 2026-03-01T14:05:00Z, or a log index (default: the newest)")
-	s.addFromClusterFlag(f)
-}
-
-func (s *sourceFlags) addFromClusterFlag(f *pflag.FlagSet) {
 	f.StringVar(&s.fromCluster, "from-cluster", "", "the id of the cluster whose continuous backup is meant, if the location has several")
 	f.StringSliceVar(
 		&s.fromChains,

@@ -60,11 +60,11 @@ func TestRestoreChoosesACell(t *testing.T) {
 	}
 
 	d := &disaster{t: t}
-	out := d.run(exitOK, "snapshot", "inspect", both).stdout
+	out := d.run(exitOK, "snapshot", "verify", both).stdout
 	if !strings.Contains(out, "first\nslots        0-4095\n") ||
 		!strings.Contains(out, "b\nslots        none\n") ||
 		!strings.Contains(out, "is complete: 2 cells") {
-		t.Errorf("inspect prints:\n%s", out)
+		t.Errorf("verify prints:\n%s", out)
 	}
 	restore := func(source, flags string) result {
 		args := []string{"snapshot", "restore", source, "--json", "--name", "n1", "--pki", certs, "--data", t.TempDir()}

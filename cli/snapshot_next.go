@@ -157,7 +157,7 @@ func printRestored(w io.Writer, r restoredJSON) {
 	if r.BackupTarget != "" && (r.Cell == "" || r.Cell == firstCell) {
 		fmt.Fprintf(
 			w,
-			"\nThe cluster will write its backups to %s. If it is only a copy, restore it with --no-backups instead, or use `baton snapshot rehearse`.\n",
+			"\nThe cluster will write its backups to %s. If it is only a copy, restore it with --no-backups instead, or use `baton snapshot verify --restore`.\n",
 			r.BackupTarget,
 		)
 	}

@@ -11,8 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/rehearsal"
@@ -21,7 +19,7 @@ import (
 // reserveCheckEvery is how often a rehearsal checks that it leaves the reserve of a node's disk free.
 const reserveCheckEvery = 100 * time.Millisecond
 
-// rehearsedJSON is the output of "snapshot rehearse".
+// rehearsedJSON is the output of "snapshot verify --restore".
 type rehearsedJSON struct {
 	Cells []rehearsedCell `json:"cells"`
 	rehearsal.Counts
@@ -40,32 +38,17 @@ type rehearsedCell struct {
 	ReachedTime  time.Time `json:"reached_time,omitzero"`
 }
 
-func newSnapshotRehearseCmd(con *console) *cobra.Command {
-	var source sourceFlags
-	cmd := &cobra.Command{
-		Use:   "rehearse SOURCE",
-		Short: "Restore a copy of the cluster, check it, and remove it",
-		Long: "Restores all cells into TMPDIR, starts a node for each, and reads every session. The copy has certificates of\n" +
-			"its own, admits no client and no app, runs no alarm and no task, and uploads nothing. It is deleted at the end,\n" +
-			"also after Ctrl-C. The exit code is 5 if the copy does not start, or a session cannot be read.\n\n" + snapshotSourceHelp,
-		Example: "  baton snapshot rehearse s3://backups/shop --backup-key-file backup.key\n" +
-			"  baton snapshot rehearse s3://backups/shop --at 2026-03-01T14:05:00Z",
-		Args: cobra.ExactArgs(1),
+// verifyByRestore restores a temporary copy of the cluster from source, and reads all its sessions.
+func (c *snapshotVerify) verifyByRestore(ctx context.Context, source string) error {
+	// By default these signals would end the process, and leave the copy behind.
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGPIPE)
+	defer stop()
+	out, err := rehearse(ctx, c.con, c.source, source)
+	if err != nil {
+		return explainInterrupt(ctx, err)
 	}
-	source.addFlags(cmd.Flags())
-	source.addMomentFlags(cmd.Flags())
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		// By default these signals would end the process, and leave the copy behind.
-		ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGPIPE)
-		defer stop()
-		out, err := rehearse(ctx, con, source, args[0])
-		if err != nil {
-			return explainInterrupt(ctx, err)
-		}
-		con.print(out, out.printText)
-		return nil
-	})
-	return cmd
+	c.con.print(out, out.printText)
+	return nil
 }
 
 func rehearse(ctx context.Context, con *console, flags sourceFlags, source string) (out rehearsedJSON, err error) {
@@ -141,7 +124,7 @@ func (out *rehearsedJSON) restoreCells(ctx context.Context, con *console, c *reh
 		}
 		cells = append(cells, slices.DeleteFunc(r.Cells, func(name string) bool { return name == firstCell })...)
 		if len(cells) > 1 && isStream(source) {
-			return usageError{errors.New("a backup of several cells is read once for each: name a file"), "baton snapshot rehearse"}
+			return usageError{errors.New("a backup of several cells is read once for each: name a file"), "baton snapshot verify"}
 		}
 		clusterID = r.ClusterID
 		flags.fromCluster, flags.at = r.FromCluster, momentFlag{Time: r.At}

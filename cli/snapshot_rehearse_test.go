@@ -36,8 +36,8 @@ func TestRehearsalLeavesNoTrace(t *testing.T) {
 	t.Setenv("TMPDIR", temp)
 	files, _ := filepath.Glob("backups/*")
 
-	m.expect(t, exitOK, "snapshot rehearse backups", "restored 2 sessions", "read 2 sessions", "can be restored")
-	if got := m.expect(t, exitOK, "snapshot rehearse backups --json --at "+before).fields(t); got["sessions_read"] != 1.0 {
+	m.expect(t, exitOK, "snapshot verify --restore backups", "restored 2 sessions", "read 2 sessions", "can be restored")
+	if got := m.expect(t, exitOK, "snapshot verify --restore backups --json --at "+before).fields(t); got["sessions_read"] != 1.0 {
 		t.Errorf("at an earlier moment: %v", got)
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -49,7 +49,7 @@ func TestRehearsalLeavesNoTrace(t *testing.T) {
 		return len(line), nil
 	})
 	p := &program{console: console{Stdout: io.Discard, Stderr: onProgress, Env: m.lookupEnv}}
-	if code := p.Run(ctx, []string{"snapshot", "rehearse", "backups"}); code != exitFailed {
+	if code := p.Run(ctx, []string{"snapshot", "verify", "--restore", "backups"}); code != exitFailed {
 		t.Errorf("an interrupted rehearsal has the exit code %d", code)
 	}
 

@@ -56,7 +56,7 @@ func printSaved(w io.Writer, saved savedJSON) {
 	if saved.SnapshotInfo == nil {
 		fmt.Fprintf(
 			w,
-			"saved %s, encrypted by the nodes; to verify the content, run `baton snapshot inspect` with --backup-key-file\n",
+			"saved %s, encrypted by the nodes; to verify the content, run `baton snapshot verify` with --backup-key-file\n",
 			formatSize(uint64(saved.Bytes)),
 		)
 		return

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/internal/node/recovery"
 )
 
 // snapshotVerify is the command "snapshot verify".
@@ -20,32 +22,48 @@ type snapshotVerify struct {
 	cluster clusterFlags
 	source  sourceFlags
 	live    bool
+	restore bool
 	since   momentFlag
 }
 
 func newSnapshotVerifyCmd(con *console) *cobra.Command {
 	c := snapshotVerify{con: con}
 	cmd := &cobra.Command{
-		Use:   "verify DIR|s3://BUCKET/PREFIX",
-		Short: "Replay a continuous backup, and compare its hashes with those that the cluster had",
-		Long: "Reads every file of one cluster's backup, replays it in TMPDIR, and compares it with the cluster's\n" +
+		Use:   "verify SOURCE",
+		Short: "Check that a backup can be restored",
+		Long: "Reads every file of a continuous backup, replays it in TMPDIR, and compares it with the cluster's\n" +
 			"manifest. It lists all that cannot be restored. The exit code is 5 if a file is missing, damaged or foreign,\n" +
-			"or a hash differs. The backup alone cannot show that its newest segments are missing: add --live.",
-		Example: "  baton snapshot verify s3://backups/shop --backup-key-file backup.key --live",
-		Args:    cobra.ExactArgs(1),
-		RunE:    con.wrapRun(c.run),
+			"or a hash differs. The backup alone cannot show that its newest segments are missing: add --live.\n" +
+			"A single file is checked and summarized. The exit code is 4 if that file is damaged.\n\n" +
+			"With --restore, the check is a trial restore: it restores all cells into TMPDIR, starts a node for each, and reads\n" +
+			"every session. The copy has certificates of its own, admits no client and no app, runs no alarm and no task, and\n" +
+			"uploads nothing. It is deleted at the end, also after Ctrl-C. The exit code is 5 if the copy does not start, or a\n" +
+			"session cannot be read.\n\n" + snapshotSourceHelp,
+		Example: "  baton snapshot verify s3://backups/shop --backup-key-file backup.key --live\n" +
+			"  baton snapshot verify sessions.snap\n" +
+			"  baton snapshot verify --restore s3://backups/shop --at 2026-03-01T14:05:00Z",
+		Args: cobra.ExactArgs(1),
+		RunE: con.wrapRun(c.run),
 	}
 	c.cluster.addFlags(cmd)
 	c.source.addFlags(cmd.Flags())
-	c.source.addFromClusterFlag(cmd.Flags())
+	c.source.addMomentFlags(cmd.Flags())
 	cmd.Flags().
 		BoolVar(&c.live, "live", false, "also check that the backup has all that the running cluster has shipped, and that shipping works")
 	cmd.Flags().Var(&c.since, "since", "accept the faults that concern only the moments up to this time, such as a hole that you know of")
+	cmd.Flags().BoolVar(&c.restore, "restore", false, "restore a temporary copy of the cluster, and read all its sessions")
+	cmd.MarkFlagsMutuallyExclusive("restore", "live")
+	cmd.MarkFlagsMutuallyExclusive("restore", "since")
 	return cmd
 }
 
 func (c *snapshotVerify) run(ctx context.Context, args []string) error {
-	if c.since.Index != 0 {
+	switch {
+	case c.restore:
+		return c.verifyByRestore(ctx, args[0])
+	case c.source.at.isSet():
+		return usageError{errors.New("--at needs --restore: without it, all moments are verified"), "baton snapshot verify"}
+	case c.since.Index != 0:
 		return usageError{errors.New("--since takes a time, such as 2026-03-01T14:05:00Z"), "baton snapshot verify"}
 	}
 	var status admin.Status
@@ -63,12 +81,29 @@ func (c *snapshotVerify) run(ctx context.Context, args []string) error {
 		return err
 	}
 	if a == nil {
-		return localError{
-			errors.New(
-				args[0] + " is not the location of a continuous backup with a base; to verify a single file, use `baton snapshot inspect`",
-			),
-		}
+		return c.verifyFile(ctx, args[0])
 	}
+	return c.verifyArchive(ctx, a, status)
+}
+
+// verifyFile checks a backup that is a single file, and prints its summary.
+func (c *snapshotVerify) verifyFile(ctx context.Context, source string) error {
+	if c.live || c.since.isSet() {
+		return localError{errors.New(source + " is not the location of a continuous backup with a base, which --live and --since need")}
+	}
+	return c.source.open(ctx, c.con, source, func(b openedBackup) error {
+		info, err := recovery.InspectSnapshot(b, b.keys...)
+		if err != nil {
+			return err
+		}
+		info.Bytes = cmp.Or(info.Bytes, b.bytes)
+		c.con.print(info, func(w io.Writer) { printBackupText(w, info) })
+		return nil
+	})
+}
+
+// verifyArchive replays a continuous backup. status is that of the running cluster, if --live is set.
+func (c *snapshotVerify) verifyArchive(ctx context.Context, a *openedArchive, status admin.Status) error {
 	cluster, err := c.source.choose(a, status, "")
 	if err != nil {
 		return err

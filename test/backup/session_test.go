@@ -91,7 +91,7 @@ func TestSessionRestoreUnderLoad(t *testing.T) {
 	created, want := time.Now(), hashExport(t, "large")
 	awaitShipped(t, c)
 	var rehearsed rehearsal.Counts
-	rig.Must(t, runBaton(&rehearsed, "snapshot", "rehearse", location, "--backup-endpoint", store.endpoint))
+	rig.Must(t, runBaton(&rehearsed, "snapshot", "verify", "--restore", location, "--backup-endpoint", store.endpoint))
 	if rehearsed.Sessions != 1 || rehearsed.Items != sessionMB*itemsInPage || rehearsed.Bytes != rehearsed.Items*itemBytes {
 		t.Errorf("a rehearsal has read %+v", rehearsed)
 	}
