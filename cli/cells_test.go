@@ -38,7 +38,7 @@ func (f *cellsFixture) env(node string) map[string]string {
 func (f *cellsFixture) run(t *testing.T, node string, want int, line string, patterns ...string) result {
 	t.Helper()
 	env, args := f.env(node), strings.Fields(line)
-	if len(args) > 2 && args[1] == "incr" {
+	if len(args) > 2 && args[1] == "put" {
 		env["BATON_SECRET"] = f.secrets[args[2]]
 	}
 	r := runBaton(env, "", args...)
@@ -223,7 +223,7 @@ func (f *cellsFixture) testLists(t *testing.T) {
 
 func (f *cellsFixture) testSessions(t *testing.T) {
 	id := f.sessions["b"][0]
-	f.run(t, "n1", exitOK, "session incr "+id+" n")
+	f.run(t, "n1", exitOK, "session put "+id+" n 1")
 	f.run(t, "n1", exitOK, "session get "+id+" n --json", `"value":"1"`)
 	f.run(t, "n1", exitOK, "session show "+id, "in cell b")
 	f.run(t, "n1", exitOK, "session explain "+id, `n[123].*n[456]|n[456].*n[123]`)
@@ -335,7 +335,8 @@ func (f *cellsFixture) testFirstCellDown(t *testing.T) {
 
 	f.run(t, "n4", exitOK, "status --cell b")
 	f.run(t, "n4", exitOK, "session list --cell b", f.sessions["b"][0])
-	f.run(t, "n4", exitOK, "session incr "+f.sessions["b"][0]+" n")
+	f.run(t, "n4", exitOK, "session get "+f.sessions["b"][0]+" n --json", `"value":"1"`)
+	f.run(t, "n4", exitOK, "session put "+f.sessions["b"][0]+" n 2")
 	f.run(t, "n4", exitOK, "drain n5", "n5: done")
 	f.run(t, "n4", exitOK, "undrain n5")
 	f.startAll(t)
@@ -364,7 +365,8 @@ func (f *cellsFixture) testRemove(t *testing.T) {
 	if log, _ := os.ReadFile(f.Node("n4").Log); !bytes.Contains(log, []byte("the node may be stopped")) {
 		t.Error("n4 has not logged the removal")
 	}
-	f.run(t, "n1", exitOK, "session incr "+f.sessions["b"][0]+" n --json", `"value":3`)
+	f.run(t, "n1", exitOK, "session get "+f.sessions["b"][0]+" n --json", `"value":"2"`)
+	f.run(t, "n1", exitOK, "session put "+f.sessions["b"][0]+" n 3")
 	f.run(t, "n1", exitOK, "status --wait-healthy 60s")
 	f.run(t, "n1", exitOK, "verify", "4096 slots checked")
 	f.run(t, "n1", exitOK, "rebalance --dry-run") // one cell is left, so it needs no --cell

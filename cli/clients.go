@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 )
 
@@ -199,36 +198,8 @@ func newReplaceSecretCmd(con *console) *cobra.Command {
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.ReplacedSecret, error) {
 		return a.ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: args[0]})
 	}, func(con *console, out admin.ReplacedSecret) {
-		printSecret(con, out.Secret)
+		text := hex.EncodeToString(out.Secret)
+		con.print(map[string]string{"secret": text}, func(w io.Writer) { fmt.Fprintln(w, text) })
 		noteUnreachable(con, out.Unreachable, "they disconnect their clients when they catch up")
 	})
-}
-
-func printSecret(con *console, secret []byte) {
-	text := hex.EncodeToString(secret)
-	con.print(map[string]string{"secret": text}, func(w io.Writer) { fmt.Fprintln(w, text) })
-}
-
-func newNarrowSecretCmd(con *console) *cobra.Command {
-	var u clientFlags
-	cmd := &cobra.Command{
-		Use:       "narrow-secret listen|call",
-		Short:     "Print a secret that gives a lower permission",
-		Long:      "Reads a session's secret, and prints one that only lets its holder listen, or listen and call. It needs no cluster.",
-		Example:   "  BATON_SECRET=… baton session narrow-secret listen",
-		ValidArgs: []string{"listen", "call"},
-		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
-	}
-	u.addSecretFlag(cmd)
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		secret, err := con.readSessionSecret(ctx, u.secretFile)
-		if err == nil {
-			printSecret(
-				con,
-				baton.NarrowSecret(secret, map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[args[0]]),
-			)
-		}
-		return err
-	})
-	return cmd
 }

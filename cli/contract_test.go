@@ -118,7 +118,7 @@ func TestContract(t *testing.T) {
 		if err := json.Unmarshal([]byte(line), &v); err != nil || r.code != exitOK {
 			t.Fatalf("baton %s: exit code %d, %v\n%s%s", strings.Join(args, " "), r.code, err, r.stdout, r.stderr)
 		}
-		if list, ok := v.([]any); ok && len(list) > 0 { // members, raft peers
+		if list, ok := v.([]any); ok && len(list) > 0 {
 			v = list[0]
 		}
 		if err := shape(v, want); err != nil {
@@ -134,10 +134,9 @@ func TestContract(t *testing.T) {
 	env["BATON_SECRET"] = check("id:s secret:s owner:s epoch:i", "session", "open", "--id", "s", "--node", "n1", "--ttl", "1h")["secret"].(string)
 	check(wroteTo, "session", "put", "s", "k", "v")
 	check("value:s found:b "+wroteTo, "session", "get", "s", "k")
-	check("swapped:b "+wroteTo, "session", "cas", "s", "k", "v", "w")
 	check("id:s epoch:i owner:s index:i keys(key:s bytes:i)", "session", "keys", "s")
 	check("found:b "+wroteTo, "session", "delete", "s", "k")
-	check("value:i "+wroteTo, "session", "incr", "s", "n")
+	check(wroteTo, "session", "put", "s", "n", "1")
 	check("reply:i "+wroteTo, "session", "call", "s", "echo", "7", "--query")
 	check(wroteTo, "session", "call", "s", "kv.push", `{"a":1}`)
 	check("name:s role:s prefix:s permission:s token:s at:t expires_in_us:i", "token", "create", "shop", "--prefix", "cart:", "--ttl", "1h")

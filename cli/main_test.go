@@ -1,12 +1,10 @@
 package cli
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -185,10 +183,7 @@ func TestCommandsOnACluster(t *testing.T) {
 	is(got, "found", true)
 	is(got, "owner", "n2")
 	is(run(exitOK, "session", "get", "s1", "other", "--json"), "found", false)
-	is(run(exitOK, "session", "cas", "s1", "k", "v", "w", "--json"), "swapped", true)
-	is(run(exitFailed, "session", "cas", "s1", "k", "v", "x", "--json"), "swapped", false)
-	is(run(exitOK, "session", "incr", "s1", "n", "--json"), "value", 1.0)
-	is(run(exitOK, "session", "incr", "s1", "n", "41", "--json"), "value", 42.0)
+	run(exitOK, "session", "put", "s1", "n", "42")
 	is(run(exitOK, "session", "delete", "s1", "k", "--json"), "found", true)
 	show := run(exitOK, "session", "show", "s1", "--json")
 	is(show, "owner", "n2")
@@ -309,43 +304,6 @@ func freeUDP(t *testing.T) string {
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	return c.LocalAddr().String()
-}
-
-// TestAttachEndsWithItsSession: `session attach` ends with its session, and
-// says why.
-func TestAttachEndsWithItsSession(t *testing.T) {
-	f := testCluster(t)
-	env := map[string]string{"BATON_ADDR": strings.Join(f.MgmtAddrs(), ","), "BATON_PKI": f.PKI}
-	opened := runBaton(env, "", "session", "open", "--id", "s", "--json")
-	if opened.code != exitOK {
-		t.Fatalf("%+v", opened)
-	}
-	env["BATON_SECRET"] = opened.fields(t)["secret"].(string)
-	out, in := io.Pipe()
-	code := make(chan int, 1)
-	go func() {
-		p := &program{
-			console: console{Stdout: in, Stderr: io.Discard, Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }},
-		}
-		code <- p.Run(context.Background(), []string{"session", "attach", "s", "--json"})
-		_ = in.Close()
-	}()
-	lines := bufio.NewScanner(out)
-	if !lines.Scan() || !strings.Contains(lines.Text(), `"attached"`) {
-		t.Fatalf("the first line is %q", lines.Text())
-	}
-	var last string
-	closed := make(chan result, 1)
-	go func() { closed <- runBaton(env, "", "session", "close", "s") }()
-	for lines.Scan() {
-		last = lines.Text()
-	}
-	if r := <-closed; r.code != exitOK {
-		t.Errorf("%+v", r)
-	}
-	if c := <-code; c != exitRefused || !strings.Contains(last, `"error"`) {
-		t.Errorf("exit code %d, the last line is %s", c, last)
-	}
 }
 
 // TestWrongUsage: a wrong command line is answered with the right one.

@@ -5,10 +5,8 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"time"
 	"unicode/utf8"
 
@@ -21,7 +19,7 @@ import (
 func newSessionCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "session",
-		Short: "Open, use, follow and explain sessions",
+		Short: "Open, use and inspect sessions",
 		Long: "Sessions are reached through any node. Using one attaches this command to it: a client\n" +
 			"that is attached to a session which was not opened as shared is displaced.",
 		Example: "  baton session open --id cart-7\n  BATON_SECRET=… baton session put cart-7 colour red",
@@ -30,8 +28,8 @@ func newSessionCmd(con *console) *cobra.Command {
 	}
 	cmd.AddCommand(
 		newSessionOpenCmd(con), newSessionPutCmd(con), newSessionGetCmd(con), newSessionDeleteCmd(con),
-		newSessionCasCmd(con), newSessionIncrCmd(con), newSessionCallCmd(con), newSessionCloseCmd(con), newSessionAttachCmd(con),
-		newSessionKeysCmd(con), newSessionItemsCmd(con), newSessionDisconnectCmd(con), newReplaceSecretCmd(con), newNarrowSecretCmd(con),
+		newSessionCallCmd(con), newSessionCloseCmd(con),
+		newSessionKeysCmd(con), newSessionItemsCmd(con), newSessionDisconnectCmd(con), newReplaceSecretCmd(con),
 		newSessionListCmd(con), newSessionShowCmd(con), newSessionExplainCmd(con), newSessionRetryCmd(con), newSessionDiscardCmd(con),
 		newSessionRestoreCmd(con), newSessionExportCmd(con),
 	)
@@ -270,68 +268,6 @@ func newSessionDeleteCmd(con *console) *cobra.Command {
 			return err
 		}
 		con.print(deletedJSON{found, toWriteJSON(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
-		return nil
-	})
-}
-
-type casJSON struct {
-	Swapped bool `json:"swapped"`
-	writeJSON
-}
-
-func newSessionCasCmd(con *console) *cobra.Command {
-	return bindSessionCall(con, &cobra.Command{
-		Use:     "cas ID KEY OLD NEW",
-		Short:   "Set a key to NEW if it is OLD; otherwise change nothing and exit 1",
-		Example: "  BATON_SECRET=… baton session cas cart-7 colour red blue",
-		Args:    cobra.ExactArgs(4),
-	}, func(ctx context.Context, s *baton.Session, args []string) error {
-		ok, r, err := s.CompareAndSet(ctx, args[0], []byte(args[1]), []byte(args[2]))
-		if err != nil {
-			return err
-		}
-		if con.global.json || ok {
-			con.print(casJSON{ok, toWriteJSON(r)}, func(w io.Writer) { fmt.Fprintln(w, "ok") })
-		}
-		if !ok {
-			return printedError{localError{errors.New("the key has a different value; nothing was changed")}}
-		}
-		return nil
-	})
-}
-
-type incrJSON struct {
-	Value int64 `json:"value"`
-	writeJSON
-}
-
-func newSessionIncrCmd(con *console) *cobra.Command {
-	return bindSessionCall(con, &cobra.Command{
-		Use:     "incr ID KEY [N]",
-		Short:   "Add N (default 1) to a counter",
-		Example: "  BATON_SECRET=… baton session incr cart-7 items 2\n  BATON_SECRET=… baton session incr cart-7 items -- -2",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if err := cobra.RangeArgs(2, 3)(cmd, args); err != nil {
-				return err
-			}
-			if len(args) == 3 {
-				if _, err := strconv.ParseInt(args[2], 10, 64); err != nil {
-					//lint:ignore ST1005 N is the argument's name in the usage line.
-					return fmt.Errorf("N must be an integer, not %q", args[2])
-				}
-			}
-			return nil
-		},
-	}, func(ctx context.Context, s *baton.Session, args []string) error {
-		n := int64(1)
-		if len(args) == 2 {
-			n, _ = strconv.ParseInt(args[1], 10, 64) // already validated by Args
-		}
-		v, r, err := s.Incr(ctx, args[0], n)
-		if err != nil {
-			return err
-		}
-		con.print(incrJSON{v, toWriteJSON(r)}, func(w io.Writer) { fmt.Fprintln(w, v) })
 		return nil
 	})
 }

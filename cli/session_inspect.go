@@ -3,110 +3,16 @@ package cli
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"sync"
 	"time"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 )
-
-// eventJSON is one line of `session attach --json`.
-type eventJSON struct {
-	Event   string    `json:"event"` // attached, push, move
-	At      time.Time `json:"at"`
-	Epoch   uint64    `json:"epoch"`
-	Owner   string    `json:"owner,omitempty"`
-	From    string    `json:"from,omitempty"`
-	Planned *bool     `json:"planned,omitempty"`
-	PauseUS *int64    `json:"pause_us,omitempty"`
-	Seq     uint64    `json:"seq,omitempty"`
-	Payload string    `json:"payload,omitempty"`
-	Base64  string    `json:"payload_base64,omitempty"`
-}
-
-func newSessionAttachCmd(con *console) *cobra.Command {
-	var u clientFlags
-	cmd := &cobra.Command{
-		Use:         "attach ID",
-		Annotations: changesNothing,
-		Short:       "Follow a session's pushes and moves until Ctrl-C",
-		Example:     "  BATON_SECRET=… baton session attach cart-7 --json",
-		Args:        cobra.ExactArgs(1),
-	}
-	u.addFlags(cmd)
-	u.addSecretFlag(cmd)
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		secret, err := con.readSessionSecret(ctx, u.secretFile)
-		if err != nil {
-			return err
-		}
-		c, err := u.dial(ctx, "")
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		dial, cancel := context.WithTimeout(ctx, u.timeout)
-		s, err := c.Resume(dial, args[0], secret)
-		cancel()
-		if err != nil {
-			return err
-		}
-		if err := followSession(ctx, con, s); err != nil {
-			return err
-		}
-		leave, cancel := context.WithTimeout(context.Background(), shutdownGrace)
-		defer cancel()
-		_ = s.Detach(leave)
-		return nil
-	})
-	return cmd
-}
-
-// followSession prints a session's pushes and moves until ctx ends. It returns an error if the
-// session ends first.
-func followSession(ctx context.Context, con *console, s *baton.Session) error {
-	var mu sync.Mutex // the callbacks for pushes and moves may run concurrently
-	show := func(e eventJSON, text string) {
-		mu.Lock()
-		defer mu.Unlock()
-		e.At = time.Now()
-		con.print(e, func(w io.Writer) { fmt.Fprintln(w, text) })
-	}
-	s.OnPush(func(m baton.Push) {
-		e := eventJSON{Event: "push", Epoch: m.Epoch, Seq: m.Seq}
-		if utf8.Valid(m.Payload) {
-			e.Payload = string(m.Payload)
-		} else {
-			e.Base64 = base64.StdEncoding.EncodeToString(m.Payload)
-		}
-		show(e, fmt.Sprintf("push %d: %q", m.Seq, m.Payload))
-	})
-	s.OnMove(func(m baton.Move) {
-		pause := m.Pause.Microseconds()
-		how := "failed over"
-		if m.Planned {
-			how = "moved"
-		}
-		show(eventJSON{Event: "move", Epoch: m.Epoch, From: m.From.Name, Owner: m.To.Name, Planned: &m.Planned, PauseUS: &pause},
-			fmt.Sprintf("%s from %s to %s, epoch %d, paused %s", how, m.From.Name, m.To.Name, m.Epoch, formatMicros(pause)))
-	})
-	show(eventJSON{Event: "attached", Epoch: s.Epoch(), Owner: s.Owner().Name},
-		fmt.Sprintf("attached to %s, owner %s, epoch %d", s.ID(), s.Owner().Name, s.Epoch()))
-	select {
-	case <-ctx.Done():
-		return nil
-	case <-s.Done():
-		return s.Err()
-	}
-}
 
 func newSessionListCmd(con *console) *cobra.Command {
 	var (

@@ -65,9 +65,10 @@ func TestRestoreSessionsFromEncryptedBackup(t *testing.T) {
 	m.expect(t, exitRefused, "session show cart-1")
 	restored := decodeLines[restore.Outcome](t, m.expect(t, exitOK, "session restore --prefix cart- --json"+from, "skipped cart-2"))
 	m.expect(t, exitOK, "session get cart-2 name", "Babbage")
-	m.expect(t, exitRefused, "session incr cart-1 n")
+	m.expect(t, exitRefused, "session put cart-1 n 1")
 	m["BATON_SECRET"] = restored[0].Secret
-	m.expect(t, exitOK, "session cas cart-1 name Lovelace Byron")
+	m.expect(t, exitOK, "session get cart-1 name", "Lovelace")
+	m.expect(t, exitOK, "session put cart-1 name Byron")
 	m.expect(t, exitOK, "session restore --prefix cart- --as old-"+from, "cart-2 as old-2")
 	m.expect(t, exitOK, "session restore cart-2 --overwrite"+from)
 	m.expect(t, exitOK, "session export cart-2", m.expect(t, exitOK, "session export cart-2"+from, `"text":"Lovelace"`).stdout)
