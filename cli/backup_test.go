@@ -52,9 +52,9 @@ func TestContinuousBackup(t *testing.T) {
 	m.expect(t, exitRefused, "session restore cart --overwrite --at 2001-01-01T00:00:00Z", "cannot restore 2001", "it has the moments from")
 	m.expect(t, exitRefused, "session restore cart --overwrite --at 2101-01-01T00:00:00Z", "cannot restore 2101")
 	restored := m.expect(t, exitOK, "session restore cart --overwrite --at "+before, "read ", "reached", "--from-cluster")
-	m.expect(t, exitOK, "session export cart", "Lovelace")
+	m.expect(t, exitOK, "export --session cart", "Lovelace")
 	m.expect(t, exitOK, regexp.MustCompile(`to undo: \S+ (.*)`).FindStringSubmatch(restored.stdout)[1])
-	m.expect(t, exitOK, "session export cart", "Babbage")
+	m.expect(t, exitOK, "export --session cart", "Babbage")
 
 	m.await(t, "status", "no write is waiting")
 	m.expect(t, exitOK, "session restore cart --as idle --at "+markMoment(t))
@@ -72,7 +72,7 @@ func TestContinuousBackup(t *testing.T) {
 
 	const restore = "snapshot restore backups --init --name n1 --mgmt-addr 127.0.0.1:1 --data "
 	m.expect(t, exitOK, restore+"early --at "+before, "reached", `the API token "shop" was revoked`, "will write its backups to "+dir)
-	m.expect(t, exitOK, "session export cart --from backups --at "+before, "Lovelace")
+	m.expect(t, exitOK, "export --session cart --from backups --at "+before, "Lovelace")
 	if out := m.expect(t, exitOK, restore+"copy --no-backups", "sessions     2").stdout; strings.Contains(out, dir+". If") {
 		t.Errorf("a copy writes backups:\n%s", out)
 	}
@@ -126,7 +126,7 @@ func TestRestoreWhileTheTargetFails(t *testing.T) {
 
 	m.expect(t, exitRefused, "session restore cart --as old --from away --at "+markMoment(t), "has not shipped all writes")
 	m.expect(t, exitRefused, "session restore cart --overwrite --from b.snap", "could not be undone")
-	m.expect(t, exitOK, "session export cart", "Lovelace")
+	m.expect(t, exitOK, "export --session cart", "Lovelace")
 	if out := m.expect(t, exitOK, "session restore cart --overwrite --no-undo --from b.snap").stdout; strings.Contains(out, "to undo") {
 		t.Errorf("the command promises a way back:\n%s", out)
 	}

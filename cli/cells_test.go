@@ -226,7 +226,7 @@ func (f *cellsFixture) testSessions(t *testing.T) {
 	f.run(t, "n1", exitOK, "session put "+id+" n 1")
 	f.run(t, "n1", exitOK, "session get "+id+" n --json", `"value":"1"`)
 	f.run(t, "n1", exitOK, "session show "+id, "in cell b")
-	f.run(t, "n1", exitOK, "session explain "+id, `n[123].*n[456]|n[456].*n[123]`)
+	f.run(t, "n1", exitOK, "session show "+id, `n[123].*n[456]|n[456].*n[123]`)
 	f.run(t, "n1", exitOK, "top --json", `"session":"`+id+`","node":"n[456]"`)
 	f.run(t, "n1", exitOK, "connections --node n4")
 

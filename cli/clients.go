@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -62,63 +63,55 @@ func newClientsListCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-const revocationHelp = "Their programs get `revoked`. Credentials that were issued before now stay refused, also after moves and\n" +
-	"crashes, until `baton clients allow`."
-
 func newClientsDisconnectCmd(con *console) *cobra.Command {
-	var session string
-	cmd := bindDisconnect(con, &cobra.Command{
-		Use:     "disconnect IDENTITY",
-		Short:   "Disconnect all clients of a user, and revoke their credentials",
-		Long:    "Disconnects the clients and listeners of a user, in all sessions or in one.\n" + revocationHelp,
-		Example: "  baton clients disconnect ada\n  baton clients disconnect ada --session room-1 --for 24h",
-		Args:    cobra.ExactArgs(1),
-	}, func(args []string) admin.DisconnectRequest {
-		return admin.DisconnectRequest{Identity: args[0], Session: session}
-	})
-	cmd.Flags().Var((*nonEmpty)(&session), "session", "only in this session")
+	var (
+		req  admin.DisconnectRequest
+		all  bool
+		life time.Duration
+	)
+	cmd := bindAdminCall(con, &cobra.Command{
+		Use:   "disconnect (IDENTITY | --client CLIENT | --all) [--session ID]",
+		Short: "Disconnect the clients of a user or of a session, and revoke their credentials",
+		Long: "Disconnects clients and listeners. Their programs get `revoked`, and the sessions live on for their TTL.\n" +
+			"Credentials that were issued before now stay refused, also after moves and crashes, until `baton clients allow`.\n" +
+			"With --all, anonymous clients are refused too, until `baton session replace-secret`. An anonymous CLIENT is only\n" +
+			"disconnected: it can return with the secret.",
+		Example: "  baton clients disconnect ada\n  baton clients disconnect ada --session room-1 --for 24h\n" +
+			"  baton clients disconnect --all --session cart-7",
+		Args: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case slices.Contains(args, ""):
+				return errors.New("an argument is empty")
+			case !all && req.Client == "":
+				return cobra.ExactArgs(1)(cmd, args)
+			case len(args) > 0 || req.Session == "":
+				return errors.New("--all and --client need --session, and take no IDENTITY")
+			}
+			return nil
+		},
+	}, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
+		req.Identity = optionalArg(args)
+		req.LifeUS = life.Microseconds()
+		return a.Disconnect(ctx, req)
+	}, printDisconnected)
+	f := cmd.Flags()
+	f.Var((*nonEmpty)(&req.Session), "session", "only in this session")
+	f.Var((*nonEmpty)(&req.Client), "client", "the user of this client of --session, by its id in the list of clients")
+	f.BoolVar(&all, "all", false, "all clients of --session")
+	f.DurationVar(&life, "for", 0, "keep the revocation only this long (default: until baton clients allow)")
+	cmd.MarkFlagsMutuallyExclusive("client", "all")
 	return cmd
 }
 
-func newSessionDisconnectCmd(con *console) *cobra.Command {
-	return bindDisconnect(con, &cobra.Command{
-		Use:   "disconnect ID [CLIENT]",
-		Short: "Disconnect all clients of a session, or one user, and revoke their credentials",
-		Long: "Disconnects all clients and listeners of a session, or those with the identity of CLIENT, which\n`baton clients list` shows. The session lives on for its TTL.\n" +
-			revocationHelp + " Without CLIENT, anonymous clients are refused too, until\n`baton session replace-secret`. An anonymous CLIENT is only disconnected: it can return with the secret.",
-		Example: "  baton session disconnect cart-7",
-		Args:    cobra.RangeArgs(1, 2),
-	}, func(args []string) admin.DisconnectRequest {
-		req := admin.DisconnectRequest{Session: args[0]}
-		if len(args) > 1 {
-			req.Client = args[1]
-		}
-		return req
-	})
-}
-
-// bindDisconnect makes cmd send the disconnect request that selected builds from the command's
-// arguments, and print the result.
-func bindDisconnect(con *console, cmd *cobra.Command, selected func(args []string) admin.DisconnectRequest) *cobra.Command {
-	var life time.Duration
-	cmd.Flags().DurationVar(&life, "for", 0, "keep the revocation only this long (default: until baton clients allow)")
-	return bindAdminCall(con, cmd, func(ctx context.Context, a *admin.Client, args []string) (admin.Disconnected, error) {
-		if args[0] == "" || args[len(args)-1] == "" {
-			return admin.Disconnected{}, usageError{errors.New("an argument is empty"), cmd.CommandPath()}
-		}
-		req := selected(args)
-		req.LifeUS = life.Microseconds()
-		return a.Disconnect(ctx, req)
-	}, func(con *console, out admin.Disconnected) {
-		con.print(out, func(w io.Writer) { fmt.Fprintf(w, "disconnected %d\n", out.Clients) })
-		if out.Revoked && out.Clients == 0 {
-			con.logf("no such client is attached, but the revocation is in force: `baton clients revocations` lists it")
-		}
-		if !out.Revoked {
-			con.logf("the client is anonymous, and can return with the session's secret: `baton session replace-secret` prevents that")
-		}
-		noteUnreachable(con, out.Unreachable, "they disconnect their clients when they catch up")
-	})
+func printDisconnected(con *console, out admin.Disconnected) {
+	con.print(out, func(w io.Writer) { fmt.Fprintf(w, "disconnected %d\n", out.Clients) })
+	if out.Revoked && out.Clients == 0 {
+		con.logf("no such client is attached, but the revocation is in force: `baton clients revocations` lists it")
+	}
+	if !out.Revoked {
+		con.logf("the client is anonymous, and can return with the session's secret: `baton session replace-secret` prevents that")
+	}
+	noteUnreachable(con, out.Unreachable, "they disconnect their clients when they catch up")
 }
 
 // noteUnreachable prints a warning that names the nodes that did not respond, if there are any.
@@ -169,7 +162,7 @@ func newClientsAllowCmd(con *console) *cobra.Command {
 		Example: "  baton clients allow ada\n  baton clients allow ada --session room-1\n  baton clients allow --session cart-7",
 		Args:    cobra.MaximumNArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (bool, error) {
-		key := admin.RevocationKey{Session: session, Identity: strings.Join(args, "")}
+		key := admin.RevocationKey{Session: session, Identity: optionalArg(args)}
 		if key == (admin.RevocationKey{}) {
 			return false, usageError{errors.New("give an identity, --session, or both"), "baton clients allow"}
 		}
@@ -192,7 +185,7 @@ func newReplaceSecretCmd(con *console) *cobra.Command {
 		Use:   "replace-secret ID",
 		Short: "Give a session a new secret, and print it",
 		Long: "All clients of the session end with `bad_secret`, and all its tickets become useless. The state stays. It\n" +
-			"takes the operator's certificate and no secret, and `baton session explain` shows it.",
+			"takes the operator's certificate and no secret, and `baton session show` lists that act.",
 		Example: "  baton session replace-secret room-1",
 		Args:    cobra.ExactArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.ReplacedSecret, error) {

@@ -113,7 +113,7 @@ func TestCommandsKnowTheirCluster(t *testing.T) {
 	nextField(t, out, "mgmt_addr")
 	m.expect(t, exitUsage, "token revoke shop", "2 clusters", "\n  --addr "+addr, status.ClusterID)
 	m.expect(t, exitUsage, "session put cart name Babbage --user-addr 127.0.0.1:1", "2 clusters")
-	m.expect(t, exitOK, "session export cart --from b.snap", "Lovelace") // it needs no cluster
+	m.expect(t, exitOK, "export --session cart --from b.snap", "Lovelace") // it needs no cluster
 	m["BATON_ADDR"] = strings.Replace(addr, "127.0.0.1", "localhost", 1)
 	m.expect(t, exitOK, "token revoke shop", status.ClusterID)
 }

@@ -19,10 +19,11 @@ import (
 var commandLineOnly = map[string]bool{
 	"help": true, "config": true, "force": true, "baton help all": true,
 	"baton session restore overwrite": true, "baton session restore prefix": true, "baton session restore as": true,
-	"baton session restore run-alarms-and-tasks": true, "baton session export from": true,
+	"baton session restore run-alarms-and-tasks": true, "baton export session": true,
 	"baton session restore undo": true, "baton export from": true, "baton export prefix": true,
 	"baton pki issue name": true, "baton pki renew name": true, "baton join-token create name": true,
 	"baton join-token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
+	"baton clients disconnect all": true, "baton clients disconnect client": true,
 	"baton snapshot verify restore": true,
 }
 

@@ -101,7 +101,7 @@ func newMoveConnectionCmd(con *console) *cobra.Command {
 		Use:   "move ID --node NODE",
 		Short: "Move all sessions of a connection",
 		Long: "Moves every session that a connection carries, each by itself, and reports the result of each.\n" +
-			"Exit 1 if a session did not move, or if the leader stopped responding (state Unknown:\nsee `baton session explain`).",
+			"Exit 1 if a session did not move, or if the leader stopped responding (state Unknown:\nsee `baton session show`).",
 		Example: "  baton connections move 17 --node n1 --to n2",
 		Args:    cobra.ExactArgs(1),
 	}

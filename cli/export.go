@@ -11,22 +11,33 @@ import (
 
 func newExportCmd(con *console) *cobra.Command {
 	c := sessionSource{con: con, command: "baton export"}
-	var prefix nonEmpty
+	var prefix, session nonEmpty
 	cmd := &cobra.Command{
-		Use:   "export [--prefix PREFIX] [--at MOMENT] [--from SOURCE]",
-		Short: "Print the sessions of a backup as JSON lines",
+		Use:   "export [--prefix PREFIX | --session ID] [--at MOMENT] [--from SOURCE]",
+		Short: "Print the data of sessions as JSON",
 		Long: "Prints one line for each session, in the order of their ids: its keys, the items of its collections, and the\n" +
 			"inputs of its alarms and tasks, with the outcomes of their steps.\n" +
 			"An export is complete only if its last line is {\"complete\":true,…}.\n" +
 			"The whole backup is checked first, and the selected sessions are kept in TMPDIR, encrypted. A continuous\n" +
-			"backup is replayed there, in a private directory.\n\n" + snapshotSourceHelp,
+			"backup is replayed there, in a private directory.\n\n" +
+			"With --session it prints only that session's object, with each value on a line of its own. It then reads the\n" +
+			"running cluster, unless --at or --from names a backup.\n\n" + snapshotSourceHelp,
 		Example: "  baton export --prefix cart: > carts.jsonl\n" +
+			"  baton export --session cart:7 > cart-7.json\n" +
 			"  baton export --from s3://backups/shop --at 2026-03-01T14:05:00Z --backup-key-file backup.key > all.jsonl",
 		Args: cobra.NoArgs,
 	}
 	c.addFlags(cmd, "read this backup, and ask no cluster (default: the target of the cluster's backup policy)")
 	cmd.Flags().Var(&prefix, "prefix", "only the sessions whose ids begin with this")
+	cmd.Flags().Var(&session, "session", "only the session with this id; --timeout then defaults to "+snapshotTimeout.String())
+	cmd.MarkFlagsMutuallyExclusive("prefix", "session")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+		if session != "" {
+			if !cmd.Flags().Changed("timeout") {
+				c.cluster.timeout = snapshotTimeout
+			}
+			return c.exportSession(ctx, string(session))
+		}
 		extract, err := c.extractToExport(ctx, selection{name: string(prefix), isPrefix: true})
 		if err != nil {
 			return err
@@ -46,35 +57,22 @@ func newExportCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-func newSessionExportCmd(con *console) *cobra.Command {
-	c := sessionSource{con: con, command: "baton session export"}
-	cmd := &cobra.Command{
-		Use:   "export ID [--at MOMENT] [--from SOURCE]",
-		Short: "Print a session's data as JSON",
-		Long: "Prints the same object as \"baton export\", with each value on a line of its own. It reads the running\n" +
-			"cluster, or with --at or --from a backup.\n\n" + snapshotSourceHelp,
-		Example: "  baton session export cart-7 > cart-7.json\n  baton session export cart-7 --from sessions.snap",
-		Args:    cobra.ExactArgs(1),
+// exportSession prints one session of the running cluster, or of a backup if the flags name one.
+func (c *sessionSource) exportSession(ctx context.Context, id string) error {
+	if c.from == "" && !c.source.at.isSet() {
+		return c.cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return exportLive(ctx, c.con, a, id) })
 	}
-	c.addFlags(cmd, "read this backup, and ask no cluster (default with --at: the target of the cluster's backup policy)")
-	c.cluster.setDefaultTimeout(snapshotTimeout)
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		if c.from == "" && !c.source.at.isSet() {
-			return c.cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return exportLive(ctx, con, a, args[0]) })
-		}
-		wanted := selection{name: args[0]}
-		extract, err := c.extractToExport(ctx, wanted)
-		if err != nil {
-			return err
-		}
-		defer extract.Close()
-		s, err := requireSession(extract, wanted)
-		if err != nil {
-			return err
-		}
-		return untilInterrupted(ctx, func() error { return extract.Export(con.Stdout, s) })
-	})
-	return cmd
+	wanted := selection{name: id}
+	extract, err := c.extractToExport(ctx, wanted)
+	if err != nil {
+		return err
+	}
+	defer extract.Close()
+	s, err := requireSession(extract, wanted)
+	if err != nil {
+		return err
+	}
+	return untilInterrupted(ctx, func() error { return extract.Export(c.con.Stdout, s) })
 }
 
 // extractToExport reads the selected sessions. It needs the running cluster only if --from is not set.

@@ -196,7 +196,7 @@ func TestExport(t *testing.T) {
 		}
 	}
 	line := s.expect(t, exitOK, "export --from b.snap --prefix "+cartID(0)).stdout
-	single := s.expect(t, exitOK, "session export "+cartID(0)).stdout
+	single := s.expect(t, exitOK, "export --session "+cartID(0)).stdout
 	if !strings.HasPrefix(line, strings.ReplaceAll(single, "\n", "")+"\n") {
 		t.Errorf("the two commands differ:\n%s%s", line, single)
 	}

@@ -54,7 +54,7 @@ func TestSignalEndsABlockedRead(t *testing.T) {
 	}
 	data := filepath.Join(t.TempDir(), "n1")
 	for _, source := range []string{standardStream, fifo, "s3://backups/a.snap"} {
-		for _, args := range [][]string{restoreArgs(source, data), {"snapshot", "verify", source}, {"session", "export", "s", "--from", source}} {
+		for _, args := range [][]string{restoreArgs(source, data), {"snapshot", "verify", source}, {"export", "--session", "s", "--from", source}} {
 			stdin, feed := io.Pipe()
 			switch source {
 			case standardStream:

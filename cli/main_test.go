@@ -202,9 +202,9 @@ func TestCommandsOnACluster(t *testing.T) {
 	run(exitOK, "connections", "--node", "n1", "--json")
 	run(exitRefused, "connections", "move", "999999", "--node", "n1", "--to", "n2", "--json")
 	run(exitRefused, "migrations", "abort", "1", "--json")
-	story := run(exitOK, "session", "explain", "s1", "--json")
+	story := run(exitOK, "session", "show", "s1", "--json")
 	if n := len(story.fields(t)["changes"].([]any)); n != 2 {
-		t.Errorf("explain has %d changes, want 2: %s", n, story.stdout)
+		t.Errorf("the session has %d changes, want 2: %s", n, story.stdout)
 	}
 
 	drained := run(exitOK, "drain", "n3", "--deadline", "20s", "--json")

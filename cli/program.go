@@ -236,6 +236,14 @@ func requireSubcommand(cmd *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q", args[0])
 }
 
+// optionalArg returns a command's only argument, or "" if it has none.
+func optionalArg(args []string) string {
+	if len(args) == 0 {
+		return ""
+	}
+	return args[0]
+}
+
 // reportError prints err, unless it is nil, and returns the exit code for it.
 func (p *program) reportError(err error) int {
 	code := exitCode(err)

@@ -29,9 +29,9 @@ func newSessionCmd(con *console) *cobra.Command {
 	cmd.AddCommand(
 		newSessionOpenCmd(con), newSessionPutCmd(con), newSessionGetCmd(con), newSessionDeleteCmd(con),
 		newSessionCallCmd(con), newSessionCloseCmd(con),
-		newSessionKeysCmd(con), newSessionItemsCmd(con), newSessionDisconnectCmd(con), newReplaceSecretCmd(con),
-		newSessionListCmd(con), newSessionShowCmd(con), newSessionExplainCmd(con), newSessionRetryCmd(con), newSessionDiscardCmd(con),
-		newSessionRestoreCmd(con), newSessionExportCmd(con),
+		newSessionItemsCmd(con), newReplaceSecretCmd(con),
+		newSessionListCmd(con), newSessionShowCmd(con), newSessionRetryCmd(con), newSessionDiscardCmd(con),
+		newSessionRestoreCmd(con),
 	)
 	return cmd
 }

@@ -124,17 +124,83 @@ func formatSeconds(n int64) string {
 	return (time.Duration(n) * time.Second).String()
 }
 
+// shownJSON is the output of "session show". For a session that has ended, it has the error in place of the SessionInfo.
+type shownJSON struct {
+	*admin.SessionInfo
+	*errorJSON
+	Changes []admin.OwnerChange `json:"changes"`
+	Acts    []admin.OperatorAct `json:"acts"`
+}
+
+// sessionShow is the command "session show".
+type sessionShow struct {
+	con       *console
+	client    clientFlags
+	allKeys   bool
+	keyPrefix string
+}
+
 func newSessionShowCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
-		Use:     "show ID",
-		Short:   "Show a session's owner, clients, keys, collections, alarms, tasks with their steps, and kept failures",
-		Example: "  baton session show cart-7 --json",
+	c := sessionShow{con: con}
+	cmd := &cobra.Command{
+		Use:   "show ID",
+		Short: "Show a session's clients, keys, pending work and owners, and what operators did to it",
+		Long: "Prints names and sizes, but no values. The session's user does not notice. For a session that has ended, it\n" +
+			"prints what operators did, and exits with 4.\n\n" +
+			"--all-keys and --key-prefix need the role admin. Without the session's secret, they are recorded as a read.",
+		Example: "  baton session show cart-7 --json\n  baton session show cart-7 --key-prefix item/",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, a *admin.Client, args []string) (admin.SessionInfo, error) {
-		return a.Session(ctx, args[0])
-	}, func(con *console, s admin.SessionInfo) {
-		con.print(s, func(w io.Writer) { printSessionText(w, s) })
+	}
+	c.client.clusterFlags.addFlags(cmd)
+	c.client.addSecretFlag(cmd)
+	cmd.Flags().BoolVar(&c.allKeys, "all-keys", false, fmt.Sprintf("list all keys, not only the first %d", admin.SessionKeysMax))
+	cmd.Flags().StringVar(&c.keyPrefix, "key-prefix", "", "list all keys that begin with this, and no others")
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		return c.client.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return c.show(ctx, a, args[0]) })
 	})
+	return cmd
+}
+
+func (c *sessionShow) show(ctx context.Context, a *admin.Client, id string) error {
+	history, err := a.Explain(ctx, id)
+	if err != nil {
+		return err
+	}
+	out := shownJSON{Changes: nonNil(history.Changes), Acts: nonNil(history.Acts)}
+	s, err := a.Session(ctx, id)
+	if err != nil {
+		out.errorJSON = new(toErrorJSON(err, exitCode(err)))
+		c.con.print(out, func(w io.Writer) { printOperatorActs(w, history) })
+		return printedError{err}
+	}
+	if c.allKeys || c.keyPrefix != "" {
+		if s.Contents.Keys, err = c.listKeys(ctx, a, id); err != nil {
+			return err
+		}
+		s.Contents.KeyCount = len(s.Contents.Keys)
+	}
+	out.SessionInfo = &s
+	c.con.print(out, func(w io.Writer) {
+		printSessionText(w, s)
+		fmt.Fprintln(w)
+		printOwners(w, history.Changes)
+		printOperatorActs(w, history)
+	})
+	return nil
+}
+
+// listKeys returns all keys of a session that begin with --key-prefix.
+func (c *sessionShow) listKeys(ctx context.Context, a *admin.Client, id string) ([]admin.KeySize, error) {
+	req, _, err := prepareRead(ctx, c.con, &c.client, admin.ReadRequest{ID: id, Prefix: c.keyPrefix})
+	if err != nil {
+		return nil, err
+	}
+	content, err := a.ReadSession(ctx, req)
+	keys := []admin.KeySize{}
+	for _, k := range content.Keys {
+		keys = append(keys, admin.KeySize{Key: k.Key, Bytes: k.Bytes})
+	}
+	return keys, err
 }
 
 func printSessionText(w io.Writer, s admin.SessionInfo) {
@@ -172,7 +238,7 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 		fmt.Fprintf(w, "key %q, %s\n", k.Key, formatSize(uint64(k.Bytes)))
 	}
 	if more := c.KeyCount - len(c.Keys); more > 0 {
-		fmt.Fprintf(w, "and %d more keys: `baton session keys` lists all\n", more)
+		fmt.Fprintf(w, "and %d more keys: --all-keys lists all\n", more)
 	}
 	for _, l := range c.Collections {
 		fmt.Fprintf(w, "%s %q, items %d, %s\n", l.Kind, l.Name, l.Items, formatSize(l.Bytes))
@@ -207,23 +273,9 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 	}
 }
 
-func newSessionExplainCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
-		Use:     "explain ID",
-		Short:   "Show every owner a session had, and what operators did to it",
-		Example: "  baton session explain cart-7",
-		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, a *admin.Client, args []string) (admin.Explanation, error) {
-		return a.Explain(ctx, args[0])
-	}, func(con *console, e admin.Explanation) {
-		e.Changes = nonNil(e.Changes)
-		con.print(e, func(w io.Writer) { printExplanationText(w, e) })
-	})
-}
-
-func printExplanationText(w io.Writer, e admin.Explanation) {
+func printOwners(w io.Writer, changes []admin.OwnerChange) {
 	var rows [][]string
-	for _, c := range e.Changes {
+	for _, c := range changes {
 		rows = append(
 			rows,
 			[]string{
@@ -241,9 +293,9 @@ func printExplanationText(w io.Writer, e admin.Explanation) {
 		)
 	}
 	printTable(w, "EPOCH FROM OWNER INCARNATION INDEX AT REASON BY MIGRATION PAUSE", rows)
-	if e.Gone != "" {
-		fmt.Fprintf(w, "the session no longer exists: %s\n", e.Gone)
-	}
+}
+
+func printOperatorActs(w io.Writer, e admin.Explanation) {
 	for _, c := range e.Acts {
 		fmt.Fprintf(
 			w,

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/spf13/cobra"
-
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -14,7 +12,7 @@ import (
 
 // operatorHelp is appended to the help of commands that also work without a session's secret.
 const operatorHelp = "Without BATON_SECRET and --secret-file it is done with the operator's certificate (admin.crt in --pki),\n" +
-	"and `baton session explain` shows it."
+	"and `baton session show` lists that act."
 
 // usesOperatorCert reports whether a session command authenticates with the operator's certificate
 // instead of the session's secret. It does if no secret is given and the certificate exists.
@@ -43,44 +41,6 @@ func prepareRead(ctx context.Context, con *console, u *clientFlags, req admin.Re
 	}
 	req.SecretHash = admin.HashSecret(secret)
 	return req, true, nil
-}
-
-func newSessionKeysCmd(con *console) *cobra.Command {
-	var (
-		u      clientFlags
-		prefix string
-	)
-	cmd := &cobra.Command{
-		Use:     "keys ID",
-		Short:   "List a session's keys",
-		Long:    "Lists a session's keys and the sizes of their values. Its user does not notice. " + operatorHelp,
-		Example: "  baton session keys cart-7 --prefix item/",
-		Args:    cobra.ExactArgs(1),
-	}
-	u.clusterFlags.addFlags(cmd)
-	u.addSecretFlag(cmd)
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only keys that begin with this")
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		req, _, err := prepareRead(ctx, con, &u, admin.ReadRequest{ID: args[0], Prefix: prefix})
-		if err != nil {
-			return err
-		}
-		return u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			c, err := a.ReadSession(ctx, req)
-			if err != nil {
-				return err
-			}
-			con.print(c, func(w io.Writer) {
-				var rows [][]string
-				for _, k := range c.Keys {
-					rows = append(rows, []string{k.Key, formatInt(k.Bytes)})
-				}
-				printTable(w, "KEY BYTES", rows)
-			})
-			return nil
-		})
-	})
-	return cmd
 }
 
 // readKey reads one key of a session through the admin API.

@@ -50,7 +50,7 @@ func TestRestoreSessionsFromEncryptedBackup(t *testing.T) {
 	if err := os.WriteFile("changed.snap", file, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, read := range []string{"snapshot verify ", "session restore cart-1 --from ", "session export cart-1 --from ", "snapshot restore --init --name n --data new --mgmt-addr 127.0.0.1:1 "} {
+	for _, read := range []string{"snapshot verify ", "session restore cart-1 --from ", "export --session cart-1 --from ", "snapshot restore --init --name n --data new --mgmt-addr 127.0.0.1:1 "} {
 		m.expect(t, exitRefused, read+"b.snap", "--backup-key-file")
 		m.expect(t, exitRefused, read+"b.snap --backup-key-file other", "another key")
 		m.expect(t, exitRefused, read+"changed.snap --backup-key-file key", "damaged")
@@ -71,8 +71,8 @@ func TestRestoreSessionsFromEncryptedBackup(t *testing.T) {
 	m.expect(t, exitOK, "session put cart-1 name Byron")
 	m.expect(t, exitOK, "session restore --prefix cart- --as old-"+from, "cart-2 as old-2")
 	m.expect(t, exitOK, "session restore cart-2 --overwrite"+from)
-	m.expect(t, exitOK, "session export cart-2", m.expect(t, exitOK, "session export cart-2"+from, `"text":"Lovelace"`).stdout)
-	m.expect(t, exitOK, "session explain cart-2", "restore")
+	m.expect(t, exitOK, "export --session cart-2", m.expect(t, exitOK, "export --session cart-2"+from, `"text":"Lovelace"`).stdout)
+	m.expect(t, exitOK, "session show cart-2", "restore")
 }
 
 // TestRestoreOfCellsPrintsNextCommands restores three cells from their encrypted, continuous backup. After the first
@@ -154,7 +154,7 @@ func backUpThreeCells(t *testing.T) {
 	first.await(t, "snapshot save all.snap", "encrypted by the nodes")
 	first.expect(t, exitUsage, "snapshot save twice.snap --encrypt-to "+public)
 	first.expect(t, exitOK, "session restore a --as copy --from all.snap --backup-key-file key")
-	first.await(t, "session export copy --from backups --backup-key-file key")
+	first.await(t, "export --session copy --from backups --backup-key-file key")
 	first.await(t, "status", "encrypted backups", "no write is waiting")
 	first.expect(t, exitOK, "snapshot verify backups --backup-key-file key --live", "cell b: verified")
 	first.expect(t, exitOK, "snapshot verify --restore backups --backup-key-file key", "cell c: restored", "read 9 sessions")

@@ -135,7 +135,7 @@ func TestOperateWorkflows(t *testing.T) {
 	})
 	t.Run("export", func(t *testing.T) {
 		const item = `"task":"baton.task/checkout/7","key":"step:charge","json":{"order":1,"value":"confidential receipt"}}`
-		s.expect(t, exitOK, "session export waits", s.expect(t, exitOK, "session export waits --from b.snap", item).stdout)
+		s.expect(t, exitOK, "export --session waits", s.expect(t, exitOK, "export --session waits --from b.snap", item).stdout)
 		s.expect(t, exitOK, "export --from b.snap", item)
 	})
 	t.Run("discard and retry", func(t *testing.T) {

@@ -108,7 +108,7 @@ func checkCounters(t *testing.T, c *localcluster.Cluster, counters []*counter, b
 	var oldest time.Duration
 	for _, counter := range counters {
 		var export struct{ Data []struct{ JSON int } }
-		rig.Await(t, "the session", func() error { return runBaton(&export, "session", "export", counter.session.ID()) })
+		rig.Await(t, "the session", func() error { return runBaton(&export, "export", "--session", counter.session.ID()) })
 		if n := export.Data[0].JSON; n < len(counter.acked) {
 			oldest = max(oldest, lost.Sub(counter.acked[n]))
 			if counter.acked[n].Before(before) {

@@ -72,7 +72,7 @@ func createLargeSession(ctx context.Context, t *testing.T, c *localcluster.Clust
 }
 
 func hashExport(t *testing.T, id string) [sha256.Size]byte {
-	out, err := exec.Command(batonProgram, "session", "export", id).Output()
+	out, err := exec.Command(batonProgram, "export", "--session", id).Output()
 	if err != nil || len(out) < sessionMB*itemsInPage*itemBytes {
 		t.Fatalf("the export has %d bytes: %v", len(out), err)
 	}

@@ -160,7 +160,7 @@ func (r *Restorer) complete(ctx context.Context, s *Session, ref admin.RestoreRe
 	case abortErr != nil:
 		return wire.Errorf(
 			wire.Code_UNAVAILABLE,
-			"it is unknown whether session %q was restored (%v): check with `baton session explain`, "+
+			"it is unknown whether session %q was restored (%v): check with `baton session show`, "+
 				"and get a secret with `baton session replace-secret`",
 			ref.ID,
 			err,

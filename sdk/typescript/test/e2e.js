@@ -367,7 +367,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     assert.throws(() => baton('session', 'retry', 'order:1', '--failure', id), /keeps no failure/)
     assert.match(baton('session', 'retry', '--all'), /^order:1, .*: applied$/)
     assert.deepEqual([await nextValue(pushes, 'applied'), kept()], ['receipt', []])
-    assert.match(baton('session', 'explain', 'order:1'), /discard[^]*retry/)
+    assert.match(baton('session', 'show', 'order:1'), /discard[^]*retry/)
   })
 
   await t.test('an oversized result fails only its own call', async t => {
