@@ -228,7 +228,7 @@ func (f *cellsFixture) testSessions(t *testing.T) {
 	f.run(t, "n1", exitOK, "session show "+id, "in cell b")
 	f.run(t, "n1", exitOK, "session show "+id, `n[123].*n[456]|n[456].*n[123]`)
 	f.run(t, "n1", exitOK, "top --json", `"session":"`+id+`","node":"n[456]"`)
-	f.run(t, "n1", exitOK, "connections --node n4")
+	f.run(t, "n1", exitOK, "clients --connections --node n4")
 
 	target := "n4"
 	if f.run(t, "n1", exitOK, "session show --json "+id).fields(t)["owner"] == target {

@@ -17,50 +17,72 @@ import (
 )
 
 func newClientsCmd(con *console) *cobra.Command {
+	var (
+		r            clusterFlags
+		filter       admin.ClientFilter
+		byConnection bool
+		node         string
+	)
 	cmd := &cobra.Command{
 		Use:     "clients",
-		Short:   "List clients, and revoke their access",
-		Example: "  baton clients list --identity ada\n  baton clients disconnect ada",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    requireSubcommand,
+		Short:   "List clients or their connections, and revoke their access",
+		Long:    "Lists clients, listeners, apps, and the HTTP callers of the last minute.",
+		Example: "  baton clients --identity ada\n  baton clients --connections --node n1\n  baton clients disconnect ada",
+		Args:    cobra.NoArgs,
 	}
-	cmd.AddCommand(newClientsListCmd(con), newClientsDisconnectCmd(con), newRevocationsCmd(con), newClientsAllowCmd(con))
-	return cmd
+	r.addFlags(cmd)
+	f := cmd.Flags()
+	f.StringVar(&filter.Session, "session", "", "only clients of this session")
+	f.StringVar(&filter.Identity, "identity", "", "only clients of this user")
+	f.IntVar(&filter.Limit, "limit", 1000, "list at most this many, up to 20000")
+	f.BoolVar(&byConnection, "connections", false, "print a row for each connection, with its traffic and its sessions")
+	f.StringVar(&node, "node", "", "with --connections: only those to this node")
+	cmd.MarkFlagsMutuallyExclusive("connections", "identity")
+	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
+		if filter.Limit < 1 {
+			return usageError{errors.New("--limit must be at least 1"), "baton clients"}
+		}
+		if !byConnection && (node != "" || f.Changed("cell")) {
+			return usageError{errors.New("--node and --cell need --connections"), "baton clients"}
+		}
+		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+			if byConnection {
+				list, err := a.Connections(ctx, admin.ConnectionFilter{Node: node, Session: filter.Session, Limit: filter.Limit + 1})
+				if err == nil {
+					printConnections(con, truncateList(con, list, filter.Limit))
+				}
+				return err
+			}
+			list, err := a.Clients(ctx, filter)
+			if err == nil {
+				printClients(con, list)
+			}
+			return err
+		})
+	})
+	cmd.AddCommand(newClientsDisconnectCmd(con), newRevocationsCmd(con), newClientsAllowCmd(con))
+	return withCellFlag(cmd)
 }
 
-func newClientsListCmd(con *console) *cobra.Command {
-	var f admin.ClientFilter
-	cmd := bindAdminCall(con, &cobra.Command{
-		Use:     "list",
-		Short:   "List clients, listeners, apps, and the HTTP callers of the last minute",
-		Example: "  baton clients list --session room-1\n  baton clients list --identity ada --json",
-		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.ClientList, error) {
-		return a.Clients(ctx, f)
-	}, func(con *console, list admin.ClientList) {
-		con.print(list, func(w io.Writer) {
-			var rows [][]string
-			for _, c := range list.Clients {
-				idle := ""
-				if c.IdleUS > 0 {
-					idle = (time.Duration(c.IdleUS) * time.Microsecond).Round(time.Second).String()
-				}
-				rows = append(
-					rows,
-					[]string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node, c.Via, cmp.Or(c.Token, c.Address), idle},
-				)
+func printClients(con *console, list admin.ClientList) {
+	con.print(list, func(w io.Writer) {
+		var rows [][]string
+		for _, c := range list.Clients {
+			idle := ""
+			if c.IdleUS > 0 {
+				idle = (time.Duration(c.IdleUS) * time.Microsecond).Round(time.Second).String()
 			}
-			printTable(w, "SESSION IDENTITY CLIENT PERMISSION NODE VIA FROM IDLE", rows)
-		})
-		if list.Total > len(list.Clients) {
-			con.logf("these are %d of %d clients: raise --limit, or select by --session or --identity", len(list.Clients), list.Total)
+			rows = append(
+				rows,
+				[]string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node, c.Via, cmp.Or(c.Token, c.Address), idle},
+			)
 		}
-		noteUnreachable(con, list.Unreachable, "their clients are missing")
+		printTable(w, "SESSION IDENTITY CLIENT PERMISSION NODE VIA FROM IDLE", rows)
 	})
-	cmd.Flags().StringVar(&f.Session, "session", "", "only clients of this session")
-	cmd.Flags().StringVar(&f.Identity, "identity", "", "only clients of this user")
-	cmd.Flags().IntVar(&f.Limit, "limit", 1000, "list at most this many, up to 20000")
-	return cmd
+	if list.Total > len(list.Clients) {
+		con.logf("these are %d of %d clients: raise --limit, or select by --session or --identity", len(list.Clients), list.Total)
+	}
+	noteUnreachable(con, list.Unreachable, "their clients are missing")
 }
 
 func newClientsDisconnectCmd(con *console) *cobra.Command {

@@ -20,19 +20,31 @@ var reasons = []string{"planned_maintenance", "load_balancing", "health_degradat
 
 func newMigrateCmd(con *console) *cobra.Command {
 	var (
-		r        clusterFlags
-		to       string
-		reason   string
-		deadline time.Duration
-		priority int
-		metadata map[string]string
+		r          clusterFlags
+		to         string
+		reason     string
+		deadline   time.Duration
+		priority   int
+		metadata   map[string]string
+		connection uint64
+		node       string
 	)
 	cmd := &cobra.Command{
-		Use:     "migrate ID --to NODE",
-		Short:   "Move a live session to another node",
-		Long:    "Moves a session and waits until the migration has ended. Exit 4 if it was refused or aborted:\nthe session is then where it was.",
-		Example: "  baton migrate cart-7 --to n2 --reason load_balancing --deadline 10s",
-		Args:    cobra.ExactArgs(1),
+		Use:   "migrate (ID --to NODE | --connection NUMBER --node NODE)",
+		Short: "Move a live session, or all sessions of a connection, to another node",
+		Long: "Moves a session and waits until the migration has ended. Exit 4 if it was refused or aborted:\nthe session is then where it was.\n\n" +
+			"The sessions of a connection move one by one. Without --to, the cluster chooses a node for each. Exit 1 if a\n" +
+			"session did not move, or if the leader stopped responding (state Unknown: see `baton session show`).",
+		Example: "  baton migrate cart-7 --to n2 --reason load_balancing --deadline 10s\n  baton migrate --connection 17 --node n1 --to n2",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if !cmd.Flags().Changed("connection") {
+				return cobra.ExactArgs(1)(cmd, args)
+			}
+			if len(args) > 0 || node == "" {
+				return errors.New("--connection needs --node, and takes no session's id")
+			}
+			return nil
+		},
 	}
 	r.addFlags(cmd)
 	f := cmd.Flags()
@@ -41,21 +53,27 @@ func newMigrateCmd(con *console) *cobra.Command {
 	f.DurationVar(&deadline, "deadline", 15*time.Second, "abort unless it pivoted within this time")
 	f.IntVar(&priority, "priority", 3, "1 (first) to 5")
 	f.StringToStringVar(&metadata, "meta", nil, "notes KEY=VALUE[,…] that are kept with the migration's record")
+	f.Uint64Var(&connection, "connection", 0, "move the sessions of this connection (see baton clients --connections)")
+	f.StringVar(&node, "node", "", "the node that has the connection")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		if err := checkMigrateFlags(to, reason, deadline, priority); err != nil {
+		if err := checkMigrateFlags(len(args) > 0 && to == "", reason, deadline, priority); err != nil {
 			return err
 		}
 		wait := r
 		wait.timeout += deadline
 		return wait.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			m, err := a.Migrate(ctx, admin.MigrateRequest{
-				Session:    args[0],
+			req := admin.MigrateRequest{
+				Session:    optionalArg(args),
 				To:         to,
 				Reason:     reason,
 				DeadlineUS: deadline.Microseconds(),
 				Priority:   uint32(priority),
 				Metadata:   metadata,
-			})
+			}
+			if len(args) == 0 {
+				return migrateConnection(ctx, con, a, node, connection, req)
+			}
+			m, err := a.Migrate(ctx, req)
 			if err == nil {
 				printMigration(con, m)
 			}
@@ -65,9 +83,9 @@ func newMigrateCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-func checkMigrateFlags(to, reason string, deadline time.Duration, priority int) error {
+func checkMigrateFlags(lacksTarget bool, reason string, deadline time.Duration, priority int) error {
 	var errs []error
-	if to == "" {
+	if lacksTarget {
 		errs = append(errs, errors.New("--to is required"))
 	}
 	if !slices.Contains(reasons, reason) {

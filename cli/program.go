@@ -167,7 +167,6 @@ func (p *program) commandGroups() []commandGroup {
 				newReportCmd(con),
 				newDashboardCmd(con),
 				newMembersCmd(con),
-				newConnectionsCmd(con),
 				newVerifyCmd(con),
 				newDebugCmd(con),
 			},

@@ -142,7 +142,7 @@ groups:
       - alert: BatonRefusesClients
         expr: rate(baton_user_refused_total[5m]) > 0 or rate(baton_redis_refused_total[5m]) > 0
         for: 10m
-        annotations: { summary: "{{ $labels.instance }} turns clients away, as it has too many connections: see baton connections, and add nodes." }
+        annotations: { summary: "{{ $labels.instance }} turns clients away, as it has too many connections: see baton clients --connections, and add nodes." }
       - alert: BatonFilesRunOut # each client of the Redis and web ports is one
         expr: process_open_fds{job=~"baton.*"} / process_max_fds > 0.8
         annotations: { summary: "{{ $labels.instance }} has over 80 % of the open files that it may have. Then it refuses clients, and stops when it cannot open its log: raise LimitNOFILE, or ulimit -n." }

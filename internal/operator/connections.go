@@ -114,7 +114,7 @@ func (o *Operator) moveConnection(ctx context.Context, req admin.ConnMoveReq) ([
 	if !found {
 		return nil, wire.Errorf(
 			wire.Code_BAD_REQUEST,
-			"node %s has no connection %d, or not any more: `baton connections` lists them",
+			"node %s has no connection %d, or not any more: `baton clients --connections` lists them",
 			o.cfg.Name,
 			req.ID,
 		)

@@ -183,7 +183,7 @@ func (s *Service) resolveClient(ctx context.Context, f admin.ClientFilter) (admi
 	case found.Total == 0:
 		return f, wire.Errorf(
 			wire.Code_NOT_ATTACHED,
-			"no such client is attached to session %q: `baton clients list --session %s` lists them",
+			"no such client is attached to session %q: `baton clients --session %s` lists them",
 			f.Session,
 			f.Session,
 		)
@@ -339,7 +339,7 @@ func (s *Service) enforce(ctx context.Context, f admin.ClientFilter) []string {
 
 func (s *Service) gatherClients(ctx context.Context, req clientsRequest) (all clientsResponse, err error) {
 	if _, err := hex.DecodeString(req.Client); err != nil {
-		return all, wire.Errorf(wire.Code_BAD_REQUEST, "invalid client id %q: `baton clients list` lists them", req.Client)
+		return all, wire.Errorf(wire.Code_BAD_REQUEST, "invalid client id %q: `baton clients` lists them", req.Client)
 	}
 	responses, unreachable := s.broadcast(ctx, req)
 	all.Clients, all.Unreachable = []admin.ClientInfo{}, unreachable
