@@ -237,12 +237,16 @@ func (f *cellsFixture) testSessions(t *testing.T) {
 	f.run(t, "n1", exitRefused, "migrate "+id+" --to n2", "is in cell b, and node n2 in cell first")
 	f.run(t, "n1", exitOK, "migrate "+id+" --json --to "+target, `"cell":"b"`, "Completed")
 	f.run(t, "n1", exitOK, "session list --owner "+target, id)
-	m := decodeLines[admin.MigrationInfo](t, f.run(t, "n2", exitOK, "migrations --json --limit 1"))[0]
+	moves := decodeLines[struct {
+		Migration     uint64
+		Cell, Session string
+	}](t, f.run(t, "n2", exitOK, "moves --json --limit 1"))
+	m := moves[len(moves)-1]
 	if m.Cell != "b" || m.Session != id {
 		t.Errorf("the newest migration is %+v", m)
 	}
-	f.run(t, "n2", exitRefused, fmt.Sprint("migrations abort ", m.Migration), "--cell")
-	f.run(t, "n2", exitRefused, fmt.Sprint("migrations abort --cell b --json ", m.Migration), "migration_pivoted")
+	f.run(t, "n2", exitRefused, fmt.Sprint("moves cancel ", m.Migration), "--cell")
+	f.run(t, "n2", exitRefused, fmt.Sprint("moves cancel --cell b --json ", m.Migration), "migration_pivoted")
 
 	closed := f.sessions["first"][0]
 	f.run(t, "n4", exitOK, "session close "+closed)
@@ -268,8 +272,8 @@ func (f *cellsFixture) testNodes(t *testing.T) {
 	f.run(t, "n1", exitOK, "drain n4", "n4: done.* lost 0, duplicated 0")
 	f.run(t, "n1", exitOK, "drain n5", "n5: done.* lost 0, duplicated 0")
 	f.run(t, "n1", exitRefused, "drain n6 --json", "no_target") // the first cell's nodes do not count
-	f.run(t, "n2", exitOK, "jobs", `b +\d+ +drain +n5 +done`)
-	f.run(t, "n2", exitRefused, "jobs pause 1", "--cell")
+	f.run(t, "n2", exitOK, "moves", `b +\d+ +drain +n5 +done`)
+	f.run(t, "n2", exitRefused, "moves pause 1", "--cell")
 	f.run(t, "n3", exitOK, "undrain n4")
 	f.run(t, "n3", exitOK, "undrain n5")
 	f.run(t, "n3", exitRefused, "rebalance", "--cell")

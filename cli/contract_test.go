@@ -153,7 +153,7 @@ func TestContract(t *testing.T) {
 	}
 	check("id:s owner:s epoch:i", "session", "list")
 	check("migration:i state:s from:s to:s epoch:i pause_us:i steps(state:s at:t took_us:i)", "migrate", "s", "--to", "n2")
-	check("migration:i state:s from:s to:s epoch:i steps:l", "migrations")
+	check("migration:i state:s from:s to:s epoch:i steps:l", "moves")
 	check("changes(epoch:i owner:s incarnation:i from:s index:i at:t reason:s by:s migration:i pause_us:i)", "session", "show", "s")
 	delete(env, "BATON_SECRET")
 	check("value:s found:b "+wroteTo, "session", "get", "s", "n")

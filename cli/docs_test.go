@@ -69,7 +69,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	if checked < 300 {
 		t.Errorf("only %d commands were found", checked)
 	}
-	for _, wrong := range []string{"job NUMBER", "stauts", "status --nothing", "session list --web"} {
+	for _, wrong := range []string{"moves NUMBER", "stauts", "status --nothing", "session list --web"} {
 		if checkCommand(root, strings.Fields(wrong)) == nil {
 			t.Errorf("%q passes the check", wrong)
 		}

@@ -121,7 +121,7 @@ func runDrain(ctx context.Context, con *console, r *clusterFlags, node string, j
 	}
 	if j.detach {
 		con.print(job, func(w io.Writer) {
-			fmt.Fprintf(w, "job %d drains %s; `baton jobs` shows its progress\n", job.Job, node)
+			fmt.Fprintf(w, "job %d drains %s; `baton moves` shows its progress\n", job.Job, node)
 		})
 		return nil
 	}

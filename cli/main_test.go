@@ -118,6 +118,12 @@ func runBaton(env map[string]string, stdin string, args ...string) result {
 	return result{code, out.String(), errs.String()}
 }
 
+// firstLine returns r with only the first line of its standard output.
+func (r result) firstLine() result {
+	r.stdout, _, _ = strings.Cut(r.stdout, "\n")
+	return r
+}
+
 // fields decodes the command's JSON.
 func (r result) fields(t *testing.T) map[string]any {
 	t.Helper()
@@ -197,11 +203,11 @@ func TestCommandsOnACluster(t *testing.T) {
 		t.Errorf("moving to where it is: %v", e)
 	}
 	run(exitRefused, "migrate", "nobody", "--to", "n3", "--json")
-	run(exitOK, "migrations", "--json")
+	run(exitOK, "moves", "--json")
 	run(exitOK, "clients", "--connections")
 	run(exitOK, "clients", "--connections", "--node", "n1", "--json")
 	run(exitRefused, "migrate", "--connection", "999999", "--node", "n1", "--to", "n2", "--json")
-	run(exitRefused, "migrations", "abort", "1", "--json")
+	run(exitRefused, "moves", "cancel", "1", "--json")
 	story := run(exitOK, "session", "show", "s1", "--json")
 	if n := len(story.fields(t)["changes"].([]any)); n != 2 {
 		t.Errorf("the session has %d changes, want 2: %s", n, story.stdout)
@@ -212,14 +218,14 @@ func TestCommandsOnACluster(t *testing.T) {
 	is(drained, "remaining", 0.0)
 	is(drained, "state", "done")
 	is(drained, "moved", 1.0)
-	jobs := run(exitOK, "jobs", "--limit", "1", "--json")
+	jobs := run(exitOK, "moves", "--json").firstLine()
 	is(jobs, "kind", "drain")
 	is(jobs, "node", "n3")
 	is(jobs, "state", "done")
-	run(exitOK, "jobs")
+	run(exitOK, "moves")
 	id := strconv.FormatFloat(jobs.fields(t)["job"].(float64), 'f', 0, 64)
-	run(exitRefused, "jobs", "pause", id, "--json")
-	run(exitRefused, "job", "cancel", "1", "--json")
+	run(exitRefused, "moves", "pause", id, "--json")
+	run(exitRefused, "moves", "cancel", id, "--json")
 	if st := run(exitOK, "status"); !strings.Contains(st.stdout, "n3 takes no sessions") {
 		t.Errorf("a drain that was forgotten: %s", st.stdout)
 	}
@@ -228,7 +234,7 @@ func TestCommandsOnACluster(t *testing.T) {
 	is(detached, "state", "running")
 	is(detached, "max_pause_us", 20_000.0)
 	run(exitOK, "drain", "n1", "--cancel", "--json")
-	is(run(exitOK, "jobs", "--limit", "1", "--json"), "kind", "drain")
+	is(run(exitOK, "moves", "--json").firstLine(), "kind", "drain")
 	dry := run(exitOK, "rebalance", "--dry-run", "--json")
 	is(dry, "dry_run", true)
 	is(dry, "job", 0.0)

@@ -190,8 +190,7 @@ func (p *program) commandGroups() []commandGroup {
 				newUndrainCmd(con),
 				newRebalanceCmd(con),
 				newMigrateCmd(con),
-				newMigrationsCmd(con),
-				newJobsCmd(con),
+				newMovesCmd(con),
 			},
 		},
 		{

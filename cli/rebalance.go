@@ -93,7 +93,7 @@ func runRebalance(ctx context.Context, con *console, r *clusterFlags, j jobFlags
 		con,
 		a,
 		plan.Job,
-		fmt.Sprintf("the rebalance continues; `baton jobs cancel %s` stops it", job),
+		fmt.Sprintf("the rebalance continues; `baton moves cancel %s` stops it", job),
 		func(d admin.DrainReport) {
 			if con.global.json {
 				con.printJSON(rebalanceJSON{plan, &d, plan.Job})

@@ -136,7 +136,7 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 	case code != wire.Code_OK:
 		return admin.RebalancePlan{}, wire.Errorf(
 			code,
-			"the rebalance was not started: job %d is under way, see `baton jobs`",
+			"the rebalance was not started: job %d is under way, see `baton moves`",
 			res[0].GetJob().GetId(),
 		)
 	}
@@ -192,7 +192,7 @@ func (o *Operator) proposeJob(ctx context.Context, cmd *wire.Command, id uint64)
 }
 
 func unknownJobError(id uint64) *wire.Error {
-	return wire.Errorf(wire.Code_UNKNOWN_JOB, "there is no job %d, or it ended long ago: `baton jobs` lists them", id)
+	return wire.Errorf(wire.Code_UNKNOWN_JOB, "there is no job %d, or it ended long ago: `baton moves` lists them", id)
 }
 
 // listJobs returns the job that req names, or the latest jobs, newest first.

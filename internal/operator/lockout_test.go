@@ -60,7 +60,7 @@ var aftermaths = map[string]aftermath{
 	admin.MethodLiftRevocation.Path: {stays: "clients allow"},
 	admin.MethodDrain.Path:          {stays: "drain"},
 	admin.MethodRebalance.Path:      {stays: "rebalance"},
-	admin.MethodUpdateJob.Path:      {stays: "jobs"},
+	admin.MethodUpdateJob.Path:      {stays: "moves"},
 	admin.MethodLeave.Path:          {stays: "leave"},
 	admin.MethodPromote.Path:        {stays: "raft"},
 	admin.MethodReplace.Path:        {stays: "raft"},

@@ -224,7 +224,7 @@ func (r *run) abandonMove(m *move) {
 }
 
 // endedMovesMax is how many reports of ended migrations a director keeps. It is the default length of the list that
-// "baton migrations" prints.
+// "baton moves" prints.
 const endedMovesMax = 50
 
 func (r *run) finishMove(m *move) {
