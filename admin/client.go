@@ -201,11 +201,6 @@ func (a *Client) Status(ctx context.Context) (Status, error) {
 	return call(ctx, a, MethodStatus, struct{}{})
 }
 
-// Members lists the nodes with their states in gossip and in the log.
-func (a *Client) Members(ctx context.Context) ([]Member, error) {
-	return call(ctx, a, MethodMembers, struct{}{})
-}
-
 // Sessions returns all sessions that f selects, by id. EachSession needs less memory.
 func (a *Client) Sessions(ctx context.Context, f SessionFilter) ([]SessionInfo, error) {
 	return collect(a.EachSession(ctx, f))

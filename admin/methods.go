@@ -28,7 +28,6 @@ const CellPathPrefix = "/cells/"
 // The cluster as a whole.
 var (
 	MethodStatus             = Method[struct{}, Status]{Path: "/v1/status", Access: Inspects}
-	MethodMembers            = Method[struct{}, []Member]{Path: "/v1/members", Access: Inspects}
 	MethodAudit              = Method[AuditRequest, []NodeAudit]{Path: "/v1/audit", Access: Changes}
 	MethodErase              = Method[struct{}, []CellErasure]{Path: "/v1/erase", Access: Changes}
 	MethodVerify             = Method[struct{}, Verdict]{Path: "/v1/verify", Access: Inspects}

@@ -123,6 +123,10 @@ type NodeStatus struct {
 	Voter       bool     `json:"voter"`
 	State       string   `json:"state"`               // active, draining, suspect, fenced, joining
 	Suspicion   string   `json:"suspicion,omitempty"` // why suspect
+	// Gossip is the node's state in gossip, as the responding node of its cell sees it: alive, suspect, dead, left or unknown.
+	Gossip string `json:"gossip"`
+	// LastContactUS is the time since gossip last heard of the node.
+	LastContactUS int64 `json:"last_contact_us"`
 	// StateVersion is the newest state version that the node's application reads.
 	StateVersion uint32 `json:"state_version"`
 	// DrainedBy names the requester of a drain, if the node accepts no sessions until Undrain.
@@ -191,22 +195,6 @@ type Batch struct {
 type BatchBucket struct {
 	Max     uint64 `json:"max"`
 	Entries uint64 `json:"entries"`
-}
-
-// Member is a node's state in gossip and in the log.
-type Member struct {
-	ID            string   `json:"id"`
-	Name          string   `json:"name"`
-	Cell          string   `json:"cell,omitempty"`
-	Incarnation   uint64   `json:"incarnation"`
-	Zone          string   `json:"zone"`
-	Voter         bool     `json:"voter"`
-	Leader        bool     `json:"leader"` // of its cell
-	Gossip        string   `json:"gossip"` // alive, suspect, dead, left, unknown
-	State         string   `json:"state"`
-	Endpoint      Endpoint `json:"endpoint"`
-	LastContactUS int64    `json:"last_contact_us"`
-	Version       string   `json:"version"`
 }
 
 // SessionInfo describes a session, as `session show` and `session list` print it.

@@ -141,7 +141,7 @@ func (f *cellsFixture) testOneCell(t *testing.T) {
 		id := fmt.Sprintf("s%02d", i)
 		f.secrets[id] = f.run(t, "n1", exitOK, "session open --json --id "+id).fields(t)["secret"].(string)
 	}
-	for _, line := range []string{"status", "members", "verify", "session list", "session show s00", "settings", "rebalance --dry-run", "top"} {
+	for _, line := range []string{"status", "verify", "session list", "session show s00", "settings", "rebalance --dry-run", "top"} {
 		for _, format := range []string{"", " --json"} {
 			if r := f.run(t, "n2", exitOK, line+format); strings.Contains(strings.ToLower(r.stdout), "cell") {
 				t.Errorf("baton %s mentions cells:\n%s", line, r.stdout)
@@ -213,8 +213,8 @@ func (f *cellsFixture) testLists(t *testing.T) {
 			t.Errorf("the status at %s is %+v", node, st)
 		}
 		f.run(t, node, exitOK, "status", `b +active +2048`, `first +n1 `, `b +n6 `)
-		f.run(t, node, exitOK, "members", `first +n1 +\S+ +alive`, `b +n6 +\S+ +alive`)
-		f.run(t, node, exitOK, "members", `first +n\d +\S+ +alive +\S+ +true +true`, `b +n\d +\S+ +alive +\S+ +true +true`)
+		f.run(t, node, exitOK, "status", `first +n1 .* alive`, `b +n6 .* alive`)
+		f.run(t, node, exitOK, "status", `first +active( +\d+)+ +n[123] `, `b +active( +\d+)+ +n[456] `)
 		f.run(t, node, exitOK, "verify", "^ok", "4096 slots checked", "hashes of cell first.* n1=", "hashes of cell b.* n6=")
 		f.run(t, node, exitOK, "report", "n1", "n6")
 	}

@@ -118,9 +118,6 @@ func TestContract(t *testing.T) {
 		if err := json.Unmarshal([]byte(line), &v); err != nil || r.code != exitOK {
 			t.Fatalf("baton %s: exit code %d, %v\n%s%s", strings.Join(args, " "), r.code, err, r.stdout, r.stderr)
 		}
-		if list, ok := v.([]any); ok && len(list) > 0 {
-			v = list[0]
-		}
 		if err := shape(v, want); err != nil {
 			t.Errorf("baton %s: %v\n%s", strings.Join(args, " "), err, line)
 		}
@@ -129,8 +126,7 @@ func TestContract(t *testing.T) {
 	}
 	status := check("cluster_id:s leader:s term:i applied_index:i feature_level:i healthy:b quorum:i failure_tolerance:i "+
 		"sessions(total:i attached:i migrating:i) byte_budget(used:i limit:i) nodes(name:s id:s incarnation:i roles:l voter:b state:s "+
-		endpoint+" sessions:i attached:i lease_left_us:i applied_index:i fsync_p99_us:i version:s)", "status")
-	check("id:s name:s incarnation:i zone:s voter:b gossip:s state:s "+endpoint+" last_contact_us:i version:s", "members")
+		endpoint+" sessions:i attached:i lease_left_us:i applied_index:i fsync_p99_us:i gossip:s last_contact_us:i version:s)", "status")
 	env["BATON_SECRET"] = check("id:s secret:s owner:s epoch:i", "session", "open", "--id", "s", "--node", "n1", "--ttl", "1h")["secret"].(string)
 	check(wroteTo, "session", "put", "s", "k", "v")
 	check("value:s found:b "+wroteTo, "session", "get", "s", "k")

@@ -45,7 +45,7 @@ func newDebugBundleCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bundle [FILE]",
 		Short: "Collect logs, metrics, state and profiles of all nodes in one archive",
-		Long: "Writes a .tar.gz (default: baton-debug-TIME.tar.gz) with the status, members, jobs, migrations and\n" +
+		Long: "Writes a .tar.gz (default: baton-debug-TIME.tar.gz) with the status, jobs, migrations and\n" +
 			"failovers of the cluster, and of each node the last lines of its log, metrics, goroutines and heap.\n" +
 			"Keys, secrets and the sessions' state are not in it; names of nodes and ids of sessions are.",
 		Example: "  baton debug bundle incident.tar.gz",
@@ -169,7 +169,6 @@ func addCellFiles(ctx context.Context, a *admin.Client, prefix string, to tarbal
 		name string
 		get  func() (any, error)
 	}{
-		{"members", func() (any, error) { return a.Members(ctx) }},
 		{"jobs", func() (any, error) { return a.Jobs(ctx, bundleJobs) }},
 		{"migrations", func() (any, error) { return a.Migrations(ctx, 0) }},
 		{"failovers", func() (any, error) { return a.Failovers(ctx) }},

@@ -36,7 +36,7 @@ func TestDebugBundle(t *testing.T) {
 		t.Errorf("%v", nodes)
 	}
 	files := bundleFiles(t, path)
-	for _, name := range []string{"status.json", "members.json", "jobs.json", "migrations.json", "failovers.json",
+	for _, name := range []string{"status.json", "jobs.json", "migrations.json", "failovers.json",
 		"n1/log.txt", "n1/metrics.txt", "n1/goroutines.txt", "n1/heap.pb.gz", "n1/faults.json", "n2/log.txt", "n3/error.json"} {
 		if len(files[name]) == 0 {
 			t.Errorf("there is no %s", name)

@@ -178,7 +178,6 @@ func TestCommandsOnACluster(t *testing.T) {
 
 	is(run(exitOK, "status", "--json", "--wait-healthy", "30s"), "healthy", true)
 	run(exitOK, "status")
-	run(exitOK, "members", "--json")
 
 	opened := run(exitOK, "session", "open", "--id", "s1", "--node", "n2", "--json")
 	is(opened, "owner", "n2")

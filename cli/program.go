@@ -166,7 +166,6 @@ func (p *program) commandGroups() []commandGroup {
 				newTopCmd(con),
 				newReportCmd(con),
 				newDashboardCmd(con),
-				newMembersCmd(con),
 				newVerifyCmd(con),
 				newDebugCmd(con),
 			},

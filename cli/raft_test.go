@@ -105,7 +105,7 @@ func TestServersChange(t *testing.T) {
 		t.Errorf("it left with %d: %s", code, victim.Process.Tail(5))
 	}
 	status(2, 1)
-	if peers := run(exitOK, "members").stdout; strings.Contains(peers, victim.Name) {
+	if peers := run(exitOK, "status").stdout; strings.Contains(peers, "\n"+victim.Name+" ") {
 		t.Errorf("it is still listed:\n%s", peers)
 	}
 	if got := run(exitOK, "session", "get", "s", "k", "--json").fields(t); got["value"] != "v" {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -189,6 +190,9 @@ func printStatus(con *console, st admin.Status) {
 					formatMicros(n.LeaseLeftUS),
 					formatMicros(n.FsyncP99US),
 					formatSize(n.Storage.DiskFreeBytes),
+					n.Zone,
+					n.Gossip,
+					formatMicros(n.LastContactUS),
 					formatEndpoint(n.Endpoint),
 					formatVersions(n),
 				},
@@ -196,7 +200,7 @@ func printStatus(con *console, st admin.Status) {
 		}
 		printTableByCell(
 			w,
-			"NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 DISK_FREE ENDPOINT VERSION",
+			"NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 DISK_FREE ZONE GOSSIP LAST_CONTACT ENDPOINT VERSION",
 			rows,
 		)
 		for _, a := range st.Advice() {
@@ -270,37 +274,4 @@ func formatEndpoint(e admin.Endpoint) string {
 		return e.UserAddr() + "/" + e.MgmtAddr()
 	}
 	return fmt.Sprintf("%s/%d", e.UserAddr(), e.MgmtPort)
-}
-
-func newMembersCmd(con *console) *cobra.Command {
-	return withCellFlag(bindAdminCall(con, &cobra.Command{
-		Use:     "members",
-		Short:   "List the nodes with their ids and addresses, as Raft and gossip see them",
-		Example: "  baton members --json",
-		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.Member, error) { return a.Members(ctx) }, func(con *console, list []admin.Member) {
-		con.print(nonNil(list), func(w io.Writer) {
-			var rows [][]string
-			for _, m := range list {
-				rows = append(
-					rows,
-					[]string{
-						m.Cell,
-						m.Name,
-						m.ID,
-						m.Gossip,
-						m.State,
-						strconv.FormatBool(m.Voter),
-						strconv.FormatBool(m.Leader),
-						formatInt(m.Incarnation),
-						m.Zone,
-						formatMicros(m.LastContactUS),
-						formatEndpoint(m.Endpoint),
-						m.Version,
-					},
-				)
-			}
-			printTableByCell(w, "NAME ID GOSSIP STATE VOTER LEADER INCARNATION ZONE LAST_CONTACT ENDPOINT VERSION", rows)
-		})
-	}))
 }

@@ -241,8 +241,8 @@ func TestClusterKeyIsReplaced(t *testing.T) {
 		rig.Must(t, c.Nodes[i].Close())
 		rig.Must(t, c.Open(i))
 		rig.Eventually(t, "the nodes hear each other", func() bool {
-			members, err := a.Members(rig.Context(t))
-			return err == nil && !slices.ContainsFunc(members, func(m admin.Member) bool { return m.Gossip != "alive" })
+			st, err := a.Status(rig.Context(t))
+			return err == nil && !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.Gossip != "alive" })
 		})
 	}
 	adopted(t, a, 2)

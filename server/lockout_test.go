@@ -149,7 +149,7 @@ func (m *machines) copyDir(dir string) string {
 
 func (m *machines) wantRefused(dir, addr string) {
 	m.t.Helper()
-	if _, err := m.adminWith(dir, addr).Members(m.ctx); err == nil {
+	if _, err := m.adminWith(dir, addr).Status(m.ctx); err == nil {
 		m.t.Errorf("%s accepts the locked-out operator", addr)
 	}
 }
@@ -216,7 +216,7 @@ func TestLockOutAfterAReplacement(t *testing.T) {
 	for _, i := range []int{0, 1, spare, cell, len(m.Nodes) - 1} {
 		m.wantRefused(stolen, m.Mgmt[i])
 		m.wantRefused(m.configs[second].PKI, m.Mgmt[i])
-		_, err := m.on(i).Members(m.ctx)
+		_, err := m.on(i).Status(m.ctx)
 		rig.Must(t, err)
 	}
 }

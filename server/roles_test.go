@@ -58,10 +58,10 @@ func TestOperatorsEnd(t *testing.T) {
 	bob := c.adminWith(c.newOperator(builtIn, "bob", pki.RoleReadOnly), c.Mgmt[0])
 	ends := func(a *admin.Client, end func()) {
 		t.Helper()
-		_, err := a.Members(ctx) // its connection stays open
+		_, err := a.Status(ctx) // its connection stays open
 		rig.Must(t, err)
 		end()
-		_, err = a.Members(ctx)
+		_, err = a.Status(ctx)
 		wantCode(t, err, wire.Code_NOT_AUTHORISED)
 	}
 	revoke := func(name string) error { _, err := ann.RevokeOperator(ctx, name); return err }
@@ -81,7 +81,7 @@ func TestOperatorsEnd(t *testing.T) {
 	unrecorded, err := pki.NewOperator(c.PKI, dir, "ann", pki.RoleAdmin, pki.OperatorLifeMax)
 	rig.Must(t, err)
 	rig.Must(t, unrecorded.Save())
-	_, err = c.adminWith(dir, c.Mgmt[0]).Members(ctx)
+	_, err = c.adminWith(dir, c.Mgmt[0]).Status(ctx)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED)
 }
 

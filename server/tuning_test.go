@@ -67,7 +67,7 @@ func TestTuningChangesTheNumberOfVoters(t *testing.T) {
 		t.Fatalf("the tuning is %+v, and should have the rate of the first node: %v", l.Tuning, err)
 	}
 	rig.Eventually(t, "the second vote", func() bool {
-		members, err := op.Members(ctx)
-		return err == nil && len(members) == 2 && members[0].Voter && members[1].Voter
+		st, err := op.Status(ctx)
+		return err == nil && len(st.Nodes) == 2 && st.Nodes[0].Voter && st.Nodes[1].Voter
 	})
 }

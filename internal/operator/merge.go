@@ -74,10 +74,6 @@ func (a allCells) listSessions(m admin.Method[admin.SessionFilter, []admin.Sessi
 	}
 }
 
-func (a allCells) listMembers(ctx context.Context, req struct{}) ([]admin.Member, error) {
-	return mergeLists(ctx, a.o, admin.MethodMembers, req, 0, func(a, b admin.Member) int { return 0 })
-}
-
 func (a allCells) listFailovers(ctx context.Context, req struct{}) ([]admin.Failover, error) {
 	return mergeLists(
 		ctx,

@@ -25,6 +25,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/membership"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/test/rig"
@@ -127,6 +128,7 @@ func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admi
 			Levels:    struct{ Levels }{},
 			Local:     Local{Ready: func() error { return nil }, Status: func() LocalStatus { return LocalStatus{LeaseUS: 7} }},
 			Roster:    &roster.Roster{Self: id, View: log.View, Servers: group.Servers, Peers: peers},
+			Members:   func() []membership.Member { return nil },
 			Alive:     func(string) (alive, known bool) { return true, true },
 			Services:  services,
 			Clock:     env.OSClock{},

@@ -22,7 +22,6 @@ func (o *Operator) addRoutes() {
 	all := allCells{o}
 	addCellMethod(o, methodClaims, all.readClaims)
 	addClusterRoute(o, admin.MethodStatus, asHandler(o.Status), all.status)
-	addClusterRoute(o, admin.MethodMembers, asHandler(func(context.Context) []admin.Member { return o.listMembers() }), all.listMembers)
 	addClusterRoute(o, admin.MethodVerify, o.verifyCluster, all.verify)
 	addClusterRoute(o, admin.MethodAudit, o.audit, all.audit)
 	addClusterRoute(o, admin.MethodErase, o.beginErasure, all.beginErasure)

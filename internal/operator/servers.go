@@ -27,7 +27,7 @@ func (o *Operator) findServer(name string) (string, error) {
 			return name, nil
 		}
 	}
-	return "", wire.Errorf(wire.Code_UNKNOWN_SERVER, "the cluster has no server %q: `baton members` lists them", name)
+	return "", wire.Errorf(wire.Code_UNKNOWN_SERVER, "the cluster has no server %q: `baton status` lists them", name)
 }
 
 func (o *Operator) promoteServer(ctx context.Context, req admin.NodeRef) (admin.ServerChange, error) {

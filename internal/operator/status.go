@@ -126,6 +126,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		}
 	})
 	out.Nodes = append(out.Nodes, o.unregisteredNodes(servers)...)
+	o.addGossip(out.Nodes)
 	suspects, newest := addReports(&out, reports)
 	out.Backup = mergeBackupStatus(reports, leaderID)
 	out.VotesPending, out.VotesMissing = votes.Pending, votes.Missing
@@ -337,39 +338,19 @@ func endpointOf(e *wire.Endpoint) admin.Endpoint {
 	return admin.Endpoint{Host: e.GetHost(), UserPort: int(e.GetUserPort()), MgmtHost: e.ManagementHost(), MgmtPort: int(e.GetMgmtPort())}
 }
 
-func (o *Operator) listMembers() []admin.Member {
-	servers := o.cfg.Group.Servers()
-	voters := map[string]bool{}
-	for _, s := range servers {
-		voters[s.ID] = s.Voter
+// addGossip adds this node's view of gossip to the status of each node.
+func (o *Operator) addGossip(nodes []admin.NodeStatus) {
+	members := o.cfg.Members()
+	for i := range nodes {
+		n := &nodes[i]
+		n.Gossip = "unknown"
+		for _, m := range members {
+			if m.ID == n.ID {
+				n.Gossip = string(m.State)
+				n.LastContactUS = max(o.cfg.Clock.Wall().Sub(m.LastSeen).Microseconds(), 0)
+			}
+		}
 	}
-	seen := map[string]string{}
-	contact := map[string]time.Duration{}
-	now := o.cfg.Clock.Wall()
-	for _, m := range o.cfg.Members() {
-		seen[m.ID] = string(m.State)
-		contact[m.ID] = now.Sub(m.LastSeen)
-	}
-	out, cell := []admin.Member{}, o.cells.ownName()
-	for _, w := range o.cfg.Roster.Workers() {
-		out = append(out, admin.Member{
-			ID: w.GetId(), Name: w.GetName(), Incarnation: w.GetIncarnation(), Zone: w.GetZone(),
-			State: stateName(w.GetState()), Endpoint: endpointOf(w.GetEndpoint()), Version: w.GetVersion(),
-		})
-	}
-	for _, n := range o.unregisteredNodes(servers) {
-		out = append(out, admin.Member{ID: n.ID, Name: n.Name, State: n.State, Endpoint: n.Endpoint})
-	}
-	leaderID, _ := o.cfg.Group.Leader()
-	for i := range out {
-		m := &out[i]
-		m.Cell = cell
-		m.Voter = voters[m.ID]
-		m.Leader = m.ID == leaderID
-		m.Gossip = cmp.Or(seen[m.ID], "unknown")
-		m.LastContactUS = max(contact[m.ID].Microseconds(), 0)
-	}
-	return out
 }
 
 // nonNil returns an empty list for nil, so that it is encoded as [] and not as null.
