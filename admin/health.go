@@ -35,7 +35,7 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 		case st.Leader == "":
 			why = append(why, n.Name+" is unreachable (start it, or repair the network to it)")
 		default:
-			why = append(why, fmt.Sprintf("%s is unreachable (if it will not come back: baton raft remove %s)", n.Name, n.Name))
+			why = append(why, fmt.Sprintf("%s is unreachable (if it will not come back: baton leave --dead %s)", n.Name, n.Name))
 		}
 	}
 	for _, n := range st.Nodes {

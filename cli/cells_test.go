@@ -279,7 +279,7 @@ func (f *cellsFixture) testNodes(t *testing.T) {
 	f.run(t, "n3", exitRefused, "rebalance", "--cell")
 	f.run(t, "n3", exitOK, "rebalance --cell b", "rebalance: done, moved [1-9]")
 	f.run(t, "n3", exitRefused, "time-jump confirm --cell b --json", "no_such_jump")
-	f.run(t, "n3", exitRefused, "raft remove n5 --json", "bad_request") // it is running
+	f.run(t, "n3", exitRefused, "leave --dead n5 --json", "bad_request") // it is running
 	f.run(t, "n3", exitOK, "raft transfer-leader --cell b")
 	if err := f.Node("n6").Process.Terminate(time.Minute); err != nil {
 		t.Fatal(err)

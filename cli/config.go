@@ -23,6 +23,7 @@ var commandLineOnly = map[string]bool{
 	"baton session restore undo": true, "baton export from": true, "baton export prefix": true,
 	"baton pki issue name": true, "baton pki renew name": true, "baton join-token create name": true,
 	"baton join-token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
+	"baton leave dead":          true,
 	"baton clients connections": true, "baton clients node": true,
 	"baton clients disconnect all": true, "baton clients disconnect client": true,
 	"baton snapshot verify restore": true,

@@ -102,7 +102,7 @@ func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) 
 		)
 	}
 	for _, id := range r.NotRemoved {
-		fmt.Fprintf(w, "The cluster still lists the node, which has no access. Replace it, or run: baton raft remove %s\n", id)
+		fmt.Fprintf(w, "The cluster still lists the node, which has no access. Replace it, or run: baton leave --dead %s\n", id)
 	}
 }
 

@@ -20,7 +20,7 @@ func newRaftCmd(con *console) *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    requireSubcommand,
 	}
-	cmd.AddCommand(newTransferLeaderCmd(con), newRaftPromoteCmd(con), newRaftReplaceCmd(con), newRaftRemoveCmd(con))
+	cmd.AddCommand(newTransferLeaderCmd(con), newRaftPromoteCmd(con), newRaftReplaceCmd(con))
 	return cmd
 }
 
@@ -87,48 +87,48 @@ func newRaftReplaceCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-func newRaftRemoveCmd(con *console) *cobra.Command {
-	return withCellFlag(bindServerChange(con, &clusterFlags{}, &cobra.Command{
-		Use:     "remove NODE",
-		Short:   "Take a dead node out of the cluster",
-		Long:    "Refused if too few voters would be left, and if the node is running: a running node must leave\n(baton leave). A removed node that is started again joins without a vote.",
-		Example: "  baton raft remove n3",
-		Args:    cobra.ExactArgs(1),
-	}, func(c admin.ServerChange) string { return c.Node + " was removed from the cluster" },
-		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
-			return a.RemoveServer(ctx, args[0])
-		}))
-}
-
 // leaveTimeout is the default timeout of "leave". It is long because the node's sessions must move
 // first.
 const leaveTimeout = 10 * time.Minute
 
 func newLeaveCmd(con *console) *cobra.Command {
-	r := &clusterFlags{}
-	cmd := bindServerChange(con, r, &cobra.Command{
+	var (
+		r    clusterFlags
+		dead bool
+	)
+	cmd := &cobra.Command{
 		Use:   "leave [NODE]",
-		Short: "Have a node give up its vote and its place permanently",
+		Short: "Take a node out of the cluster permanently",
 		Long: "Its sessions move to other nodes, its vote goes, and it stops; its data directory cannot be\n" +
 			"used again. Without NODE it is the node at --addr, if that names one. To stop a node that\n" +
-			"shall come back, send it SIGTERM instead: it stays a voter.",
-		Example: "  baton leave n4\n  baton leave --addr 127.0.0.1:7431",
+			"shall come back, send it SIGTERM instead: it stays a voter.\n\n" +
+			"A node that is down needs --dead. That is refused if the node is running, or if too few voters\n" +
+			"would be left. If such a node is started again, it joins without a vote.",
+		Example: "  baton leave n4\n  baton leave --addr 127.0.0.1:7431\n  baton leave --dead n3",
 		Args:    cobra.MaximumNArgs(1),
-	}, func(c admin.ServerChange) string { return c.Node + " has left" },
-		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
-			node := ""
-			if len(args) > 0 {
-				node = args[0]
-			} else if len(r.addrs) > 1 {
-				return admin.ServerChange{}, usageError{
-					errors.New("--addr has several addresses: name the node that is to leave"),
-					"baton leave",
-				}
+		PreRunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case dead && len(args) == 0:
+				return errors.New("--dead needs the name of the node")
+			case !dead && cmd.Flags().Changed("cell"):
+				return errors.New("--cell needs --dead")
+			case len(args) == 0 && len(r.addrs) > 1:
+				return errors.New("--addr has several addresses: name the node that is to leave")
 			}
-			return a.Leave(ctx, node)
-		})
-	if f := cmd.Flags().Lookup("timeout"); f != nil {
-		r.timeout, f.DefValue = leaveTimeout, leaveTimeout.String()
+			if dead && !cmd.Flags().Changed("timeout") {
+				r.timeout = defaultTimeout // no session has to move first
+			}
+			return nil
+		},
 	}
-	return cmd
+	bindServerChange(con, &r, cmd, func(c admin.ServerChange) string { return c.Node + " has left" },
+		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
+			if dead {
+				return a.RemoveServer(ctx, args[0])
+			}
+			return a.Leave(ctx, optionalArg(args))
+		})
+	r.setDefaultTimeout(leaveTimeout)
+	cmd.Flags().BoolVar(&dead, "dead", false, "the node is down, and will not come back")
+	return withCellFlag(cmd)
 }

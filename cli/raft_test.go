@@ -79,7 +79,7 @@ func TestServersChange(t *testing.T) {
 	status(2, 1)
 	leader := run(exitOK, "status", "--json").fields(t)["leader"].(string)
 	victim := f.Nodes[slices.IndexFunc(f.Nodes, func(n *localcluster.Node) bool { return n.Name != leader })]
-	refused("bad_request", "raft", "remove", victim.Name)
+	refused("bad_request", "leave", "--dead", victim.Name)
 	refused("unknown_server", "raft", "promote", "nobody")
 	changed := run(exitOK, "raft", "replace", victim.Name, "--json").fields(t)
 	if changed["node"] != victim.Name || changed["heir"] != "n4" {
@@ -122,7 +122,7 @@ func TestServersChange(t *testing.T) {
 	// A dead node cannot leave. The answer says what to do instead.
 	f.Node("n4").Process.Kill()
 	<-f.Node("n4").Process.Done
-	if out := run(exitNoCluster, "leave", "n4").stderr; !strings.Contains(out, "baton raft remove n4") {
+	if out := run(exitNoCluster, "leave", "n4").stderr; !strings.Contains(out, "baton leave --dead n4") {
 		t.Errorf("a dead node is to leave: %s", out)
 	}
 }

@@ -159,7 +159,7 @@ func foreignNodeNames(cells store.Cells) (names []string) {
 func nodeNameError(name string) error {
 	return wire.Errorf(
 		wire.Code_NAME_IN_USE,
-		"the name %q belongs to a node of another cell: choose another name, or take that node out with `baton raft remove %[1]s`",
+		"the name %q belongs to a node of another cell: choose another name, or take that node out with `baton leave --dead %[1]s`",
 		name,
 	)
 }

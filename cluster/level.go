@@ -146,7 +146,7 @@ func (l *Levels) callServers(ctx context.Context, prepare uint32) error {
 		if err != nil || resp.GetNode() != s.ID {
 			return wire.Errorf(
 				wire.Code_UNAVAILABLE,
-				"node %s does not respond, and might return with an older build: start it, or take it out with `baton raft remove %[1]s`",
+				"node %s does not respond, and might return with an older build: start it, or take it out with `baton leave --dead %[1]s`",
 				name,
 			)
 		}

@@ -136,7 +136,7 @@ func (o *Operator) makeNodeLeave(ctx context.Context, req admin.NodeRef) (admin.
 		}
 		out, err := callLeave.Call(ctx, o.cfg.Roster.Peers, mgmtAddr(w), admin.NodeRef{Node: w.GetId()})
 		if e := (*wire.Error)(nil); errors.As(err, &e) && e.Code == wire.Code_UNAVAILABLE {
-			err = wire.Errorf(e.Code, "%s; if the node is dead, take it out with `baton raft remove %s`", e.Message, w.GetName())
+			err = wire.Errorf(e.Code, "%s; if the node is dead, take it out with `baton leave --dead %s`", e.Message, w.GetName())
 		}
 		return out, err
 	}

@@ -126,7 +126,7 @@ func TestFirstCluster(t *testing.T) {
 	fourth := newMachine(t, 4)
 	fourth.start("BATON_JOIN_TOKEN=" + token + " baton start --join " + second.ip + ":7401")
 	awaitShell(t, "grep 'serves clients' "+fourth.node.log)
-	awaitShell(t, fourth.wrap("baton raft remove m1"))
+	awaitShell(t, fourth.wrap("baton leave --dead m1"))
 	fourth.awaitVoters(3)
 	fourth.run("baton pki renew /var/lib/baton/pki")
 
