@@ -102,7 +102,7 @@ func (a *Client) JoinTokens(ctx context.Context) ([]JoinTokenInfo, error) {
 func (a *Client) RevokeJoinToken(ctx context.Context, id string) (JoinTokenInfo, error) {
 	raw, err := hex.DecodeString(id)
 	if err != nil {
-		return JoinTokenInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid token id %q: `baton join-token list` lists them", id)
+		return JoinTokenInfo{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid token id %q: `baton token list --kind join` lists them", id)
 	}
 	resp, err := call(ctx, a, MethodRevokeJoinToken, JoinTokenReq{ID: raw})
 	return resp.Token, err

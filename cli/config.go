@@ -21,8 +21,9 @@ var commandLineOnly = map[string]bool{
 	"baton session restore overwrite": true, "baton session restore prefix": true, "baton session restore as": true,
 	"baton session restore run-alarms-and-tasks": true, "baton export session": true,
 	"baton session restore undo": true, "baton export from": true, "baton export prefix": true,
-	"baton pki issue name": true, "baton pki renew name": true, "baton join-token create name": true,
-	"baton join-token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
+	"baton pki issue name": true, "baton pki renew name": true, "baton token create name": true,
+	"baton token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
+	"baton token list kind": true, "baton token revoke kind": true,
 	"baton leave dead":          true,
 	"baton clients connections": true, "baton clients node": true,
 	"baton clients disconnect all": true, "baton clients disconnect client": true,

@@ -164,7 +164,7 @@ func TestContract(t *testing.T) {
 	if v := check("version:s commit:s feature_level:i wire:i", "version"); v["feature_level"] != status["feature_level"] {
 		t.Errorf("baton version has feature level %v, a new cluster %v", v["feature_level"], status["feature_level"])
 	}
-	check("id:s token:s expires_at:t expires_in_us:i", "join-token", "create")
+	check("id:s token:s expires_at:t expires_in_us:i", "token", "create", "--role", "join")
 	check("", "snapshot", "save", filepath.Join(dir, "snap"))
 	check("", "snapshot", "verify", filepath.Join(dir, "snap"))
 	ledger := filepath.Join(dir, "ledger")

@@ -76,6 +76,6 @@ func printJoinCommand(ctx context.Context, con *console, s startFlags, node *ser
 		return nil
 	})
 	if err != nil && ctx.Err() == nil {
-		con.logf("cannot create a token for further nodes (%v): run `baton join-token create`", err)
+		con.logf("cannot create a token for further nodes (%v): run `baton token create --role join`", err)
 	}
 }

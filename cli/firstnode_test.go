@@ -104,7 +104,7 @@ func TestFirstCluster(t *testing.T) {
 	}
 
 	stops["n3"]()
-	token, _ = runBaton(second, "", "join-token", "create", "--name", "n3", "--json").fields(t)["token"].(string)
+	token, _ = runBaton(second, "", "token", "create", "--role", "join", "--name", "n3", "--json").fields(t)["token"].(string)
 	wiped, out := join("--name", "n3")
 	nextField(t, out, "mgmt_addr")
 	if r := runBaton(wiped, "", "status", "--wait-healthy", "60s", "--json"); r.code != exitOK || r.fields(t)["failure_tolerance"] != 1.0 {
@@ -116,10 +116,10 @@ func TestFirstCluster(t *testing.T) {
 		on            machine
 		command, want string
 	}{
-		{second, "operator create viewer --out " + viewer, "read-only"},
-		{second, "operator list", "admin@n3"},
+		{second, "token create viewer --role read-only --out " + viewer, "read-only"},
+		{second, "token list --kind operator", "admin@n3"},
 		{first, "lock-out n3 --keep n2 --dry-run", "its key is on the locked-out machine"},
-		{first, "operator revoke viewer", "revoked"},
+		{first, "token revoke --kind operator viewer", "revoked"},
 	} {
 		if r := runBaton(c.on, "", strings.Fields(c.command)...); r.code != exitOK || !strings.Contains(r.stdout, c.want) {
 			t.Errorf("%s: %+v", c.command, r)

@@ -33,7 +33,8 @@ func TestInitBesideALivingCluster(t *testing.T) {
 			append(
 				[]string{"start", "--init", "--name", "n1", "--data", data, "--user-addr", "192.0.2.1:0", "--mgmt-addr", addr},
 				flags...)...)
-		if r.code != exitRefused || !strings.Contains(r.stderr, want) || !strings.Contains(r.stderr, "join-token create") || isDir(data) {
+		if r.code != exitRefused || !strings.Contains(r.stderr, want) || !strings.Contains(r.stderr, "token create --role join") ||
+			isDir(data) {
 			t.Errorf("%+v", r)
 		}
 	}

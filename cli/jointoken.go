@@ -4,30 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
 )
-
-func newJoinTokenCmd(con *console) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:     "join-token",
-		Short:   "Tokens with which new nodes get their certificates",
-		Example: "  baton join-token create > token\n  baton join-token list",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    requireSubcommand,
-	}
-	cmd.AddCommand(newJoinTokenCreateCmd(con), newJoinTokenListCmd(con), newJoinTokenRevokeCmd(con))
-	return cmd
-}
 
 // createdTokenJSON is the token with its secret, which is shown only here.
 type createdTokenJSON struct {
@@ -50,70 +35,6 @@ func (t createdTokenJSON) describeValidity() string {
 		nodes = fmt.Sprintf("%d nodes", t.Nodes)
 	}
 	return nodes + " until " + t.ExpiresAt.Local().Format(time.DateTime)
-}
-
-func newJoinTokenCreateCmd(con *console) *cobra.Command {
-	var (
-		r     clusterFlags
-		life  time.Duration
-		name  string
-		nodes int
-	)
-	cmd := &cobra.Command{
-		Use:   "create",
-		Short: "Make a token for new nodes",
-		Long: "Prints a token with which a node gets its certificate and the cluster's secret when it is started with\n" +
-			"BATON_JOIN_TOKEN or --join-token-file. It is valid for --nodes nodes, and expires. Handle it like a\n" +
-			"password: it lets its holder become a node. A running node must have ca.key in its --pki directory.",
-		Example: "  baton join-token create --name n4 > token\n" +
-			"  baton start --name n4 --data ./n4 --join 10.0.0.1:7401 --join-token-file token --pki ./pki",
-		Args: cobra.NoArgs,
-	}
-	r.addFlags(cmd)
-	cmd.Flags().DurationVar(&life, "ttl", admin.JoinTokenLife, "how long it can be used, 1s to 744h")
-	cmd.Flags().StringVar(&name, "name", "", "name of the only node that may use it (default: any that is not taken)")
-	cmd.Flags().IntVar(&nodes, "nodes", 1, fmt.Sprintf("how many nodes may use it, 1 to %d", admin.JoinTokenNodesMax))
-	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
-		if nodes < 1 || nodes > admin.JoinTokenNodesMax || nodes > 1 && name != "" {
-			return usageError{fmt.Errorf("--nodes must be 1 to %d, and 1 with --name", admin.JoinTokenNodesMax), "baton join-token create"}
-		}
-		if life < time.Second || life > admin.JoinTokenLifeMax {
-			return usageError{fmt.Errorf("--ttl must be 1s to %v", admin.JoinTokenLifeMax), "baton join-token create"}
-		}
-		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			t, err := createJoinToken(ctx, a, admin.JoinTokenRequest{Life: life, Name: name, Nodes: nodes})
-			if err != nil {
-				return err
-			}
-			con.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
-			con.logf("token %s is good for %s; it is not shown again", t.ID, t.describeValidity())
-			return nil
-		})
-	})
-	return cmd
-}
-
-func newJoinTokenListCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
-		Use:     "list",
-		Short:   "List pending tokens, and the other tokens of the last day, without their secrets",
-		Example: "  baton join-token list --json",
-		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.JoinTokenInfo, error) {
-		return a.JoinTokens(ctx)
-	}, printJoinTokens)
-}
-
-func newJoinTokenRevokeCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
-		Use:     "revoke ID",
-		Short:   "Revoke a token",
-		Example: "  baton join-token revoke 5f0c2a9d33b14e7c8d1f60a2b7c9e4d1",
-		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, a *admin.Client, args []string) ([]admin.JoinTokenInfo, error) {
-		info, err := a.RevokeJoinToken(ctx, args[0])
-		return []admin.JoinTokenInfo{info}, err
-	}, printJoinTokens)
 }
 
 // printJoinTokens prints a table, or with --json one object per line.

@@ -26,7 +26,7 @@ func TestJoinTokenCommands(t *testing.T) {
 		}
 		return r
 	}
-	created := run(exitOK, "join-token", "create", "--name", "n4", "--ttl", "5m", "--json").fields(t)
+	created := run(exitOK, "token", "create", "--role", "join", "--name", "n4", "--ttl", "5m", "--json").fields(t)
 	ends, err := time.Parse(time.RFC3339, created["expires_at"].(string))
 	if err != nil || created["state"] != "pending" || created["name"] != "n4" || created["expires_in_us"].(float64) > 300e6 ||
 		ends.After(time.Now().Add(6*time.Minute)) {
@@ -74,11 +74,11 @@ func TestJoinTokenCommands(t *testing.T) {
 	}
 	f.Nodes = append(f.Nodes, n)
 	awaitNode(t, f, "n4", "it has joined", serves)
-	list := run(exitOK, "join-token", "list", "--json").fields(t)
+	list := run(exitOK, "token", "list", "--kind", "join", "--json").fields(t)
 	if list["state"] != "used" || list["used_by"] != "n4" || list["id"] != created["id"] {
 		t.Errorf("listed %v", list)
 	}
-	if r := run(exitOK, "join-token", "list"); strings.Contains(r.stdout, created["token"].(string)) {
+	if r := run(exitOK, "token", "list", "--kind", "join"); strings.Contains(r.stdout, created["token"].(string)) {
 		t.Errorf("the list shows the secret: %s", r.stdout)
 	}
 
@@ -98,17 +98,17 @@ func TestJoinTokenCommands(t *testing.T) {
 	awaitNode(t, f, "n4", "it is back", serves)
 
 	// From the environment; and revoked.
-	env["BATON_JOIN_TOKEN"] = strings.TrimSpace(run(exitOK, "join-token", "create").stdout)
-	pending := run(exitOK, "join-token", "list", "--json").stdout
+	env["BATON_JOIN_TOKEN"] = strings.TrimSpace(run(exitOK, "token", "create", "--role", "join").stdout)
+	pending := run(exitOK, "token", "list", "--kind", "join", "--json").stdout
 	lines := strings.Split(strings.TrimSpace(pending), "\n")
 	at := slices.IndexFunc(lines, func(l string) bool { return strings.Contains(l, `"state":"pending"`) })
 	id := result{stdout: lines[at]}.fields(t)["id"].(string)
-	if r := run(exitOK, "join-token", "revoke", id, "--json").fields(t); r["state"] != "revoked" {
+	if r := run(exitOK, "token", "revoke", "--kind", "join", id, "--json").fields(t); r["state"] != "revoked" {
 		t.Errorf("revoked: %v", r)
 	}
 	gone := runBaton(env, "", append(start("n5", filepath.Join(t.TempDir(), "pki"), 1), "--json")...)
 	if gone.code != exitRefused || gone.fields(t)["error"].(map[string]any)["code"] != "token_revoked" {
 		t.Errorf("a revoked token: exit code %d: %s%s", gone.code, gone.stdout, gone.stderr)
 	}
-	run(exitRefused, "join-token", "revoke", strings.Repeat("00", 16), "--json")
+	run(exitRefused, "token", "revoke", "--kind", "join", strings.Repeat("00", 16), "--json")
 }

@@ -7,7 +7,7 @@ func TestEmptyRestrictionIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{
 		"token create shop --prefix=", "token create shop --permission=", "token create shop --role=",
-		"open-token cart --identity=", "open-token cart --permission=",
+		"token create --role open cart --identity=", "token create --role open cart --permission=",
 	} {
 		machine{}.expect(t, exitUsage, command, "it is empty")
 	}

@@ -178,7 +178,6 @@ func (p *program) commandGroups() []commandGroup {
 				newEraseCmd(con),
 				newClientsCmd(con),
 				newTokenCmd(con),
-				newOpenTokenCmd(con),
 				newRedisCmd(con),
 			},
 		},
@@ -197,8 +196,6 @@ func (p *program) commandGroups() []commandGroup {
 			[]*cobra.Command{
 				newSettingsCmd(con),
 				newPkiCmd(con),
-				newJoinTokenCmd(con),
-				newOperatorCmd(con),
 				newLockOutCmd(con),
 				newRaftCmd(con),
 				newCellsCmd(con),

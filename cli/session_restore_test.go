@@ -145,7 +145,7 @@ func backUpThreeCells(t *testing.T) {
 	}
 	for _, cell := range []string{"b", "c"} {
 		m := newMachine(t)
-		m["BATON_JOIN_TOKEN"] = strings.TrimSpace(first.expect(t, exitOK, "join-token create").stdout)
+		m["BATON_JOIN_TOKEN"] = strings.TrimSpace(first.expect(t, exitOK, "token create --role join").stdout)
 		out, stop := m.start(t, append(flags, "--name", cell+"1", "--cell", cell, "--bootstrap-expect", "1", "--join", addr)...)
 		defer stop()
 		nextField(t, out, "mgmt_addr")

@@ -109,7 +109,7 @@ func TestExportAndUndoWithCells(t *testing.T) {
 	s := startShop(t, mux)
 	s.openCarts(t, carts)
 	other := newMachine(t)
-	other["BATON_JOIN_TOKEN"] = strings.TrimSpace(s.expect(t, exitOK, "join-token create").stdout)
+	other["BATON_JOIN_TOKEN"] = strings.TrimSpace(s.expect(t, exitOK, "token create --role join").stdout)
 	out, _ := other.startWith(
 		t,
 		mux,

@@ -81,7 +81,7 @@ func (c *snapshotRestore) nextSteps(info recovery.SnapshotInfo, sourceOf func(ce
 			steps,
 			nextStep{
 				"On this machine, create a TOKEN for each further machine",
-				commandLine("join-token", "create", "--addr", n.MgmtAddr, "--pki", n.PKI),
+				commandLine("token", "create", "--role", "join", "--addr", n.MgmtAddr, "--pki", n.PKI),
 			},
 		)
 	} else {

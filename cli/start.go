@@ -127,7 +127,7 @@ func (s *startFlags) addClusterFlags(f *pflag.FlagSet) {
 		&s.joinTokenFile,
 		"join-token-file",
 		"",
-		"file with the token of baton join-token create, for a node whose certificate is not in --pki yet;\n- is standard input (default: BATON_JOIN_TOKEN)",
+		"file with the token of baton token create --role join, for a node whose certificate is not in --pki yet;\n- is standard input (default: BATON_JOIN_TOKEN)",
 	)
 	f.IntVar(&s.expect, "bootstrap-expect", 0, "how many empty nodes form a new cluster together (0: only join one)")
 	f.StringVar(
@@ -170,7 +170,7 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 		&s.auth,
 		"auth",
 		authTokens,
-		"which clients may open sessions: tokens (those with a token of baton open-token), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL",
+		"which clients may open sessions: tokens (those with a token of baton token create --role open), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL",
 	)
 	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
 	f.StringVar(

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -15,7 +16,7 @@ import (
 func newTokenCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "token",
-		Short:   "API tokens of back ends, apps and the dashboard",
+		Short:   "Credentials of back ends, apps, the dashboard, clients, new nodes and operators",
 		Example: "  baton token create shop --prefix cart: > token\n  baton token list",
 		Args:    cobra.ArbitraryArgs,
 		RunE:    requireSubcommand,
@@ -24,75 +25,98 @@ func newTokenCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// createdAPITokenJSON is an API token with its text, which is shown only once.
-type createdAPITokenJSON struct {
-	admin.APITokenInfo
-	Token string `json:"token"`
-}
+// tokenKind selects one of the cluster's lists of credentials. The same name may occur in several. It implements pflag.Value.
+type tokenKind string
 
-func newTokenCreateCmd(con *console) *cobra.Command {
-	var req admin.APITokenRequest
-	cmd := bindAdminCall(con, &cobra.Command{
-		Use:   "create NAME",
-		Short: "Create a token for a back end, an app or the dashboard",
-		Long: "Prints a bearer token. A back end uses sessions with it through the HTTP API; an app runs their handlers;\n" +
-			"a team views the dashboard at /dashboard/ on the HTTP port of any node.\n" +
-			"The cluster stores only its hash. To rotate a token, create another, deploy it, and revoke the first.",
-		Example: "  baton token create shop --prefix cart: > token\n  baton token create carts --role app --prefix cart:\n  baton token create team --role dashboard --ttl 720h",
-		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, a *admin.Client, args []string) (createdAPITokenJSON, error) {
-		req.Name = args[0]
-		text, info, err := a.CreateAPIToken(ctx, req)
-		return createdAPITokenJSON{info, text}, err
-	}, func(con *console, t createdAPITokenJSON) {
-		con.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
-		con.logf("token %s was created; it is not shown again", t.Name)
-		if t.MissingIn != "" {
-			con.logf("not confirmed by %s: a cell accepts the token as soon as it reaches the others again", t.MissingIn)
-		}
-	})
-	req.Role = admin.RoleBackend
-	cmd.Flags().Var((*nonEmpty)(&req.Role), "role", "backend, app or dashboard")
-	cmd.Flags().Var((*nonEmpty)(&req.Prefix), "prefix", "cover only the sessions whose ids begin with this text (default: all)")
-	cmd.Flags().Var((*nonEmpty)(&req.Permission), "permission", "of a back end: listen, call, close or internal (default: internal)")
-	cmd.Flags().
-		Uint64Var(&req.Limits.Sessions, "sessions", 0, "of a back end or an app: how many sessions it may have opened at a time (0: no limit)")
-	cmd.Flags().
-		Var((*sizeFlag)(&req.Limits.Bytes), "bytes", "of a back end or an app: how much these sessions may hold, such as 10GiB (0: no limit)")
-	cmd.Flags().
-		Var((*sizeFlag)(&req.Limits.Rate), "rate", "of a back end: the work that it may cause at a node in a second, as for the setting user-rate (0: no limit)")
-	cmd.Flags().DurationVar(&req.Life, "ttl", 0, "how long it is valid, at least 1s (default: until it is revoked)")
-	return cmd
+const (
+	kindAPI      tokenKind = "api"
+	kindJoin     tokenKind = "join"
+	kindOperator tokenKind = "operator"
+)
+
+const tokenKindHelp = "api (the roles backend, app and dashboard), join, or operator (the roles read-only, backup and admin)"
+
+func (k *tokenKind) String() string { return string(*k) }
+func (*tokenKind) Type() string     { return "string" }
+
+func (k *tokenKind) Set(text string) error {
+	*k = tokenKind(text)
+	if *k != kindAPI && *k != kindJoin && *k != kindOperator {
+		return errors.New("want api, join or operator")
+	}
+	return nil
 }
 
 func newTokenListCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
+	kind := kindAPI
+	cmd := bindAdminCall(con, &cobra.Command{
 		Use:     "list",
-		Short:   "List the valid tokens, without their texts",
-		Example: "  baton token list --json",
+		Short:   "List the credentials of one kind, without their secrets",
+		Long:    "Lists the valid API tokens, the join tokens that are pending or have ended in the last day, or the operators.",
+		Example: "  baton token list --json\n  baton token list --kind operator",
 		Args:    cobra.NoArgs,
-	}, func(ctx context.Context, a *admin.Client, _ []string) ([]admin.APITokenInfo, error) {
+	}, func(ctx context.Context, a *admin.Client, _ []string) (any, error) {
+		switch kind {
+		case kindJoin:
+			return a.JoinTokens(ctx)
+		case kindOperator:
+			return a.Operators(ctx)
+		}
 		return a.APITokens(ctx)
-	}, printAPITokens)
+	}, printTokenResponse)
+	cmd.Flags().Var(&kind, "kind", tokenKindHelp)
+	return cmd
 }
 
 func newTokenRevokeCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
-		Use:     "revoke NAME",
-		Short:   "Revoke a token, and end the streams and connections that use it",
-		Example: "  baton token revoke shop",
+	kind := kindAPI
+	var force bool
+	cmd := bindAdminCall(con, &cobra.Command{
+		Use:   "revoke NAME|ID",
+		Short: "Revoke a credential at once",
+		Long: "Name an API token by its name; the streams and connections that use it end. Name a join token by its id.\n" +
+			"An operator's name revokes all credentials of that operator, and an id revokes one. The tokens and credentials\n" +
+			"that the operator has made stay valid.",
+		Example: "  baton token revoke shop\n  baton token revoke --kind operator ada",
 		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, a *admin.Client, args []string) (admin.APITokenChange, error) {
-		return a.RevokeAPIToken(ctx, args[0])
-	}, func(con *console, c admin.APITokenChange) {
-		con.print(c, func(w io.Writer) { fmt.Fprintf(w, "token %s is revoked\n", c.Name) })
-		if len(c.Unreachable) > 0 {
-			con.logf(
-				"not confirmed by %s: a node refuses the token as soon as it reaches the cluster again",
-				strings.Join(c.Unreachable, ", "),
-			)
+	}, func(ctx context.Context, a *admin.Client, args []string) (any, error) {
+		switch {
+		case kind == kindOperator && force:
+			return a.RevokeUnknownOperator(ctx, args[0])
+		case kind == kindOperator:
+			return a.RevokeOperator(ctx, args[0])
+		case force:
+			return nil, usageError{errors.New("--force needs --kind operator"), "baton token revoke"}
+		case kind == kindJoin:
+			return a.RevokeJoinToken(ctx, args[0])
 		}
-	})
+		return a.RevokeAPIToken(ctx, args[0])
+	}, printTokenResponse)
+	f := cmd.Flags()
+	f.Var(&kind, "kind", tokenKindHelp)
+	f.BoolVar(&force, "force", false, "revoke an operator's id that the cluster has no record of, as of an admin.crt from baton pki")
+	return cmd
+}
+
+// printTokenResponse prints the result of "token list" or "token revoke".
+func printTokenResponse(con *console, response any) {
+	switch r := response.(type) {
+	case []admin.APITokenInfo:
+		printAPITokens(con, r)
+	case []admin.JoinTokenInfo:
+		printJoinTokens(con, r)
+	case []admin.OperatorInfo:
+		printOperators(con, r)
+	case admin.JoinTokenInfo:
+		printJoinTokens(con, []admin.JoinTokenInfo{r})
+	case admin.OperatorChange:
+		printOperatorChange(con, r)
+	case admin.APITokenChange:
+		con.print(r, func(w io.Writer) { fmt.Fprintf(w, "token %s is revoked\n", r.Name) })
+		if nodes := strings.Join(r.Unreachable, ", "); nodes != "" {
+			con.logf("not confirmed by %s: a node refuses the token as soon as it reaches the cluster again", nodes)
+		}
+	}
 }
 
 // printAPITokens prints a table, or with --json one object per line.

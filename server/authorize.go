@@ -69,7 +69,7 @@ func noAuthorize(_ context.Context, r AuthRequest) (handlers.Identity, error) {
 	}
 	return handlers.Identity{}, wire.Errorf(
 		wire.Code_NOT_AUTHORISED,
-		"an open token is needed to open a session here: the back end gets one for you with `baton open-token` or the admin API",
+		"an open token is needed to open a session here: the back end gets one for you with `baton token create --role open` or the admin API",
 	)
 }
 

@@ -26,7 +26,7 @@ var aftermaths = map[string]aftermath{
 	admin.MethodCreateOperator.Path:  {endedBy: "the credential is revoked"},
 	admin.MethodCreateAPIToken.Path:  {endedBy: "the token is revoked"},
 	admin.MethodCreateJoinToken.Path: {endedBy: "the token is removed, and the operator decides about its nodes"},
-	admin.MethodCreateOpenToken.Path: {endedBy: "the key ring is replaced", stays: "open-token"},
+	admin.MethodCreateOpenToken.Path: {endedBy: "the key ring is replaced", stays: "token create --role open"},
 	admin.MethodRotateKeys.Path:      {endedBy: "the key ring is replaced"},
 	admin.MethodSetBackupPolicy.Path: {endedBy: "the target and the keys are revoked", stays: "settings set"},
 
@@ -68,7 +68,7 @@ var aftermaths = map[string]aftermath{
 	admin.MethodRemoveCell.Path:     {stays: "cells remove"},
 	admin.MethodPauseHandoffs.Path:  {stays: "cells pause"},
 	admin.MethodRevokeAPIToken.Path: {stays: "token revoke"},
-	admin.MethodRevokeOperator.Path: {stays: "operator revoke"},
+	admin.MethodRevokeOperator.Path: {stays: "token revoke"},
 	admin.MethodLockOut.Path:        {stays: "lock-out"},
 }
 

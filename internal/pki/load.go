@@ -219,7 +219,7 @@ func checkLeaf(path string, trusts authorities, cert *x509.Certificate, role Rol
 			return newError(
 				Expired,
 				path,
-				"%s expired on %s; ask for a new credential, which `baton operator create %s` makes",
+				"%s expired on %s; ask for a new credential, which `baton token create %s --role ROLE` makes",
 				path,
 				cert.NotAfter.UTC().Format(time.RFC3339),
 				h.Name,

@@ -77,7 +77,7 @@ func ParseJoinToken(text string) (t JoinToken, err error) {
 	if !ok || err != nil || len(raw) != tokenBytes+tokenSumBytes {
 		return t, wire.Errorf(
 			wire.Code_BAD_REQUEST,
-			"invalid join token: copy the whole line that `baton join-token create` prints, from %q on",
+			"invalid join token: copy the whole line that `baton token create --role join` prints, from %q on",
 			tokenPrefix,
 		)
 	}
@@ -85,7 +85,7 @@ func ParseJoinToken(text string) (t JoinToken, err error) {
 	if !bytes.Equal(sum[:tokenSumBytes], raw[tokenBytes:]) {
 		return t, wire.Errorf(
 			wire.Code_BAD_REQUEST,
-			"the join token is damaged: copy the whole line that `baton join-token create` printed once more",
+			"the join token is damaged: copy the whole line that `baton token create --role join` printed once more",
 		)
 	}
 	for _, part := range [][]byte{t.Cluster[:], t.Authority[:], t.ID[:], t.Secret[:]} {

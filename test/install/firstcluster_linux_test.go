@@ -122,7 +122,7 @@ func TestFirstCluster(t *testing.T) {
 	first.node.kill()
 	shell(t, "ip link del m1")
 	increment(second)
-	token := strings.TrimSpace(awaitShell(t, third.wrap("baton join-token create")))
+	token := strings.TrimSpace(awaitShell(t, third.wrap("baton token create --role join")))
 	fourth := newMachine(t, 4)
 	fourth.start("BATON_JOIN_TOKEN=" + token + " baton start --join " + second.ip + ":7401")
 	awaitShell(t, "grep 'serves clients' "+fourth.node.log)

@@ -60,7 +60,7 @@ export class Page {
   }
 
   async load(ticket) {
-    const credentials = await this.cluster.baton('open-token', this.id)
+    const credentials = await this.cluster.baton('token', 'create', '--role', 'open', this.id)
     await this.page.goto(this.origin)
     // The client comes from a node, and connects to that node without being given any.
     await this.page.evaluate(
@@ -124,7 +124,7 @@ export class Local {
     const id = 'node-' + crypto.randomUUID()
     this.run = await load.start(
       baton,
-      { nodes: cluster.urls(), credentials: await cluster.baton('open-token', id) },
+      { nodes: cluster.urls(), credentials: await cluster.baton('token', 'create', '--role', 'open', id) },
       id,
     )
   }

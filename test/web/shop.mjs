@@ -79,7 +79,7 @@ export class Shop {
   async attach(id, identity) {
     const session = await connect({
       nodes: this.cluster.urls(),
-      credentials: await this.cluster.baton('open-token', id, '--identity', identity),
+      credentials: await this.cluster.baton('token', 'create', '--role', 'open', id, '--identity', identity),
     }).create({ id })
     await session.join()
     return session

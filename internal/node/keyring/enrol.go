@@ -46,7 +46,7 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 	if string(req.GetClusterId()) != string(k.cfg.ClusterID()) {
 		return nil, wire.Errorf(
 			wire.Code_TOKEN_WRONG_CLUSTER,
-			"the join token is of another cluster of the same authority: make one here with `baton join-token create`",
+			"the join token is of another cluster of the same authority: make one here with `baton token create --role join`",
 		)
 	}
 	if err := pki.CheckRequest(req.GetName(), req.GetHost()); err != nil {

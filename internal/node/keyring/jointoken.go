@@ -132,10 +132,10 @@ func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 // tokenError adds advice for the operator to the code with which the log rejected a token.
 func tokenError(code wire.Code) error {
 	advice := map[wire.Code]string{
-		wire.Code_TOKEN_UNKNOWN:    "the cluster knows no such join token: it was forged, is older than a lock-out, or ended more than a day ago; make another with `baton join-token create`",
-		wire.Code_TOKEN_USED:       "the join token was used already by as many nodes as it admits: make another with `baton join-token create`",
-		wire.Code_TOKEN_EXPIRED:    "the join token has expired: make another with `baton join-token create`",
-		wire.Code_TOKEN_REVOKED:    "the join token was revoked: make another with `baton join-token create`",
+		wire.Code_TOKEN_UNKNOWN:    "the cluster knows no such join token: it was forged, is older than a lock-out, or ended more than a day ago; make another with `baton token create --role join`",
+		wire.Code_TOKEN_USED:       "the join token was used already by as many nodes as it admits: make another with `baton token create --role join`",
+		wire.Code_TOKEN_EXPIRED:    "the join token has expired: make another with `baton token create --role join`",
+		wire.Code_TOKEN_REVOKED:    "the join token was revoked: make another with `baton token create --role join`",
 		wire.Code_TOKEN_WRONG_NAME: "the join token is for a node of another name: give the node that name, or make another token",
 		wire.Code_NAME_IN_USE:      "a node of that name is running, or has used this token: choose another --name; to replace that node, stop it and make another token",
 		wire.Code_TOO_MANY:         "too many join tokens are on record: they are forgotten a day after their end",

@@ -28,7 +28,7 @@ const (
 	foundingCallersMax = 64
 )
 
-const joinInstead = "to join it, run `baton join-token create` on one of its nodes, and start this node with that token and --join, without --init"
+const joinInstead = "to join it, run `baton token create --role join` on one of its nodes, and start this node with that token and --join, without --init"
 
 // FoundingConfig describes a node that is about to start.
 type FoundingConfig struct {

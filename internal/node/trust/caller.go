@@ -74,13 +74,13 @@ func (r *Registry) Authenticate(ctx context.Context, cs tls.ConnectionState) (Ca
 	case record == nil && h.IsNamedOperator():
 		return c, wire.Errorf(
 			wire.Code_NOT_AUTHORISED,
-			"this credential of %s is not on record: `baton operator create` makes a new one",
+			"this credential of %s is not on record: `baton token create NAME --role ROLE` makes a new one",
 			c.Name,
 		)
 	case now.After(h.NotAfter) || hasExpired(record, now):
 		return c, wire.Errorf(
 			wire.Code_NOT_AUTHORISED,
-			"this credential of %s has expired: `baton operator create` makes a new one",
+			"this credential of %s has expired: `baton token create NAME --role ROLE` makes a new one",
 			c.Name,
 		)
 	}

@@ -37,7 +37,7 @@ func (r *Registry) RevokeOperator(ctx context.Context, req admin.OperatorRef) (a
 			if t.Find(name) == nil && !req.Force && name != CallerOf(ctx).ID {
 				return nil, wire.Errorf(
 					wire.Code_BAD_REQUEST,
-					"the cluster has no record of the id %s, and nothing was revoked: check it with `baton operator list`. "+
+					"the cluster has no record of the id %s, and nothing was revoked: check it with `baton token list --kind operator`. "+
 						"If it is a certificate of the built-in operator, which `baton pki show` lists, add --force",
 					name,
 				)
@@ -67,7 +67,11 @@ func (r *Registry) RevokeOperator(ctx context.Context, req admin.OperatorRef) (a
 			c.Revoked, revoked = true, append(revoked, c)
 		}
 		if len(revoked) == 0 {
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "no operator has the name or id %q: `baton operator list` lists them", name)
+			return nil, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"no operator has the name or id %q: `baton token list --kind operator` lists them",
+				name,
+			)
 		}
 		return revoked, nil
 	})

@@ -158,7 +158,7 @@ func (r *Registry) prune(t *wire.Trust) error {
 		if i < 0 {
 			return wire.Errorf(
 				wire.Code_TOO_MANY,
-				"the cluster has %d credentials of operators and machines, which is the most: revoke some with `baton operator revoke`",
+				"the cluster has %d credentials of operators and machines, which is the most: revoke some with `baton token revoke --kind operator`",
 				wire.CredentialsMax,
 			)
 		}
