@@ -19,19 +19,15 @@ import (
 const cellsPoll = 200 * time.Millisecond
 
 func newCellsCmd(con *console) *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := bindAdminCall(con, &cobra.Command{
 		Use:   "cells",
-		Short: "Grow and shrink the cluster by whole Raft groups",
+		Short: "List the cells, their slots and their handoffs; grow and shrink the cluster",
 		Long: "A cell is a Raft group with its own nodes. The cells share the sessions by the slots of their ids.\n" +
 			"To add a cell, start three nodes with --cell NAME, and run `baton cells balance`.",
-		Example: "  baton cells list\n  baton cells balance\n  baton cells remove b",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    requireSubcommand,
-	}
+		Example: "  baton cells\n  baton cells balance\n  baton cells remove b",
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.CellsStatus, error) { return a.Cells(ctx) }, printCells)
 	cmd.AddCommand(
-		bindAdminCall(con, &cobra.Command{
-			Use: "list", Short: "List the cells, their slots and their handoffs", Example: "  baton cells list --json", Args: cobra.NoArgs,
-		}, func(ctx context.Context, a *admin.Client, _ []string) (admin.CellsStatus, error) { return a.Cells(ctx) }, printCells),
 		newCellsBalanceCmd(con),
 		newCellsRemoveCmd(con),
 		newCellsPauseCmd(
@@ -139,7 +135,7 @@ func bindCellChange(con *console, cmd *cobra.Command, describe func(args []strin
 			return err
 		}
 		if *detach {
-			printDone(con, "started; `baton cells list` shows the progress")
+			printDone(con, "started; `baton cells` shows the progress")
 			return nil
 		}
 		return change.follow(ctx, con, a, r.timeout)
@@ -198,7 +194,7 @@ func (c cellChange) follow(ctx context.Context, con *console, a *admin.Client, t
 			})
 			return nil
 		case ctx.Err() != nil:
-			return localError{errors.New("interrupted before the end; the cells continue, and `baton cells list` shows their progress")}
+			return localError{errors.New("interrupted before the end; the cells continue, and `baton cells` shows their progress")}
 		case err == nil:
 			printIfNew(&progress, "%s slots to move", formatInt(s.SlotsToMove()))
 			printIfNew(&obstacle, "waiting: %s", s.Obstacles())

@@ -155,7 +155,7 @@ func (f *cellsFixture) testOneCell(t *testing.T) {
 
 func (f *cellsFixture) testBalance(t *testing.T) {
 	f.startCell(t, "b")
-	f.run(t, "n4", exitOK, "cells list", `b +new +0 +0 +0 +n\d +n4,n5,n6`, "without slots until")
+	f.run(t, "n4", exitOK, "cells", `b +new +0 +0 +0 +n\d +n4,n5,n6`, "without slots until")
 	f.run(t, "n5", exitOK, "cells pause")
 
 	// The command is interrupted when it names the obstacle.
@@ -168,7 +168,7 @@ func (f *cellsFixture) testBalance(t *testing.T) {
 	if code := p.Run(ctx, []string{"cells", "balance"}); code != exitFailed || !strings.Contains(stderr.String(), "the cells continue") {
 		t.Fatalf("exit code %d: %s", code, stderr)
 	}
-	f.run(t, "n1", exitOK, "cells list", `b +active +0 +2048`)
+	f.run(t, "n1", exitOK, "cells", `b +active +0 +2048`)
 
 	f.run(t, "n5", exitOK, "cells resume")
 	f.run(t, "n1", exitOK, "verify") // while slots move
@@ -218,7 +218,7 @@ func (f *cellsFixture) testLists(t *testing.T) {
 		f.run(t, node, exitOK, "verify", "^ok", "4096 slots checked", "hashes of cell first.* n1=", "hashes of cell b.* n6=")
 		f.run(t, node, exitOK, "report", "n1", "n6")
 	}
-	f.run(t, "n1", exitOK, "debug bundle --json "+filepath.Join(t.TempDir(), "bundle.tar.gz"), `"node":"n1"}`, `"node":"n6"}`)
+	f.run(t, "n1", exitOK, "debug --json "+filepath.Join(t.TempDir(), "bundle.tar.gz"), `"node":"n1"}`, `"node":"n6"}`)
 }
 
 func (f *cellsFixture) testSessions(t *testing.T) {
@@ -262,7 +262,7 @@ func (f *cellsFixture) checkPlacement(t *testing.T) {
 		t,
 		"n1",
 		exitOK,
-		"cells list",
+		"cells",
 		fmt.Sprintf(`first +active +2048 +2048 +%d `, len(f.sessions["first"])),
 		fmt.Sprintf(`b +active +2048 +2048 +%d `, len(f.sessions["b"])),
 	)

@@ -17,18 +17,6 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-func newDebugCmd(con *console) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:     "debug",
-		Short:   "Collect logs, metrics, state and profiles",
-		Example: "  baton debug bundle",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    requireSubcommand,
-	}
-	cmd.AddCommand(newDebugBundleCmd(con))
-	return cmd
-}
-
 // bundleJSON describes the content of a bundle.
 type bundleJSON struct {
 	File  string       `json:"file"`
@@ -40,15 +28,15 @@ type bundleNode struct {
 	Error string `json:"error,omitempty"` // set if the node's data could not be collected
 }
 
-func newDebugBundleCmd(con *console) *cobra.Command {
+func newDebugCmd(con *console) *cobra.Command {
 	var r clusterFlags
 	cmd := &cobra.Command{
-		Use:   "bundle [FILE]",
+		Use:   "debug [FILE]",
 		Short: "Collect logs, metrics, state and profiles of all nodes in one archive",
 		Long: "Writes a .tar.gz (default: baton-debug-TIME.tar.gz) with the status, jobs, migrations and\n" +
 			"failovers of the cluster, and of each node the last lines of its log, metrics, goroutines and heap.\n" +
 			"Keys, secrets and the sessions' state are not in it; names of nodes and ids of sessions are.",
-		Example: "  baton debug bundle incident.tar.gz",
+		Example: "  baton debug incident.tar.gz",
 		Args:    cobra.MaximumNArgs(1),
 	}
 	r.addFlags(cmd)

@@ -31,7 +31,7 @@ func TestDebugBundle(t *testing.T) {
 	run(exitOK, "session", "put", "s1", "k", "a value of a session")
 	f.Nodes[2].Process.Kill()
 	path := filepath.Join(t.TempDir(), "bundle.tar.gz")
-	out := run(exitOK, "debug", "bundle", path, "--json").fields(t)
+	out := run(exitOK, "debug", path, "--json").fields(t)
 	if nodes := out["nodes"].([]any); len(nodes) != 3 {
 		t.Errorf("%v", nodes)
 	}
@@ -51,7 +51,7 @@ func TestDebugBundle(t *testing.T) {
 			t.Errorf("%s holds a secret", name)
 		}
 	}
-	run(exitFailed, "debug", "bundle", path) // never over a file that is there
+	run(exitFailed, "debug", path) // never over a file that is there
 }
 
 func bundleFiles(t *testing.T, path string) map[string][]byte {

@@ -14,24 +14,15 @@ import (
 )
 
 func newKeysCmd(con *console) *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := bindAdminCall(con, &cobra.Command{
 		Use:     "keys",
 		Short:   "The cluster's key ring: session tickets, address tokens, seals",
-		Example: "  baton keys show\n  baton keys rotate",
-		Args:    cobra.ArbitraryArgs,
-		RunE:    requireSubcommand,
-	}
-	cmd.AddCommand(newKeysShowCmd(con), newKeysRotateCmd(con))
-	return cmd
-}
-
-func newKeysShowCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
-		Use:     "show",
-		Short:   "List the generations of keys, and which each node uses; never a key",
-		Example: "  baton keys show --json",
+		Long:    "Lists the generations of keys, and which each node uses. It never prints a key.",
+		Example: "  baton keys\n  baton keys rotate",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (admin.KeyRing, error) { return a.Keys(ctx) }, printKeys)
+	cmd.AddCommand(newKeysRotateCmd(con))
+	return cmd
 }
 
 // keyKinds are the valid values of --kind.

@@ -248,10 +248,10 @@ func TestCommandsOnACluster(t *testing.T) {
 		len(last["in_use"].([]any)) != 2 {
 		t.Errorf("after a rotation: %v", rotated)
 	}
-	if nodes := run(exitOK, "keys", "show", "--json").fields(t)["nodes"].([]any); len(nodes) != 3 {
-		t.Errorf("keys show lists %v", nodes)
+	if nodes := run(exitOK, "keys", "--json").fields(t)["nodes"].([]any); len(nodes) != 3 {
+		t.Errorf("keys lists %v", nodes)
 	}
-	run(exitOK, "keys", "show")
+	run(exitOK, "keys")
 
 	is(run(exitOK, "verify", "--json"), "ok", true)
 	ledger := filepath.Join(t.TempDir(), "ledger")

@@ -65,7 +65,7 @@ func (d *disaster) checkSaveTargets(backup string) {
 			t.Errorf("a streamed backup: %s", r.stderr)
 		}
 	}
-	d.run(exitUsage, "debug", "bundle", "-")
+	d.run(exitUsage, "debug", "-")
 }
 
 // alone starts a node, after all others were lost, and waits until it serves.

@@ -138,7 +138,7 @@ func TestExportAndUndoWithCells(t *testing.T) {
 	if got := s.export(t, "--prefix cart: --from b.snap"); !reflect.DeepEqual(got, want) {
 		t.Errorf("during the handoff, without %s: %q", closed, slices.Sorted(maps.Keys(got)))
 	}
-	t.Log(s.expect(t, exitOK, "cells list").stdout)
+	t.Log(s.expect(t, exitOK, "cells").stdout)
 	endHold()
 	calls.Wait()
 	s.await(t, "cells balance")

@@ -212,7 +212,7 @@ func (c cellAdmin) commit(ctx context.Context, cmds ...*wire.Command) error {
 	results, err := c.cfg.Group.ProposeWait(ctx, cmds...)
 	for _, res := range results {
 		if code := res.GetCode(); code != wire.Code_OK {
-			return wire.Errorf(code, "the list of cells has changed meanwhile: see `baton cells list`")
+			return wire.Errorf(code, "the list of cells has changed meanwhile: see `baton cells`")
 		}
 	}
 	return err

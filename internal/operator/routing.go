@@ -249,7 +249,7 @@ func (d cellDirectory) findID(name string) (uint32, error) {
 			return m.GetId(), nil
 		}
 	}
-	return 0, wire.Errorf(wire.Code_UNKNOWN_CELL, "the cluster has no cell %q: `baton cells list` lists them", name)
+	return 0, wire.Errorf(wire.Code_UNKNOWN_CELL, "the cluster has no cell %q: `baton cells` lists them", name)
 }
 
 // ofSession is store.Cells.CellOf.

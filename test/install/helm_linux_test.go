@@ -96,7 +96,7 @@ func TestHelmCells(t *testing.T) {
 				return err
 			})
 		})
-		t.Logf("helm %s:\n%s", command, shell(t, "kubectl exec baton-0 -- baton cells list"))
+		t.Logf("helm %s:\n%s", command, shell(t, "kubectl exec baton-0 -- baton cells"))
 		return shell(t, "kubectl get pods baton-0 baton-1 baton-2 -o jsonpath='{..containerStatuses..containerID}'")
 	}
 	before := step(helmInstall, 1)

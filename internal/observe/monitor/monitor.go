@@ -136,7 +136,7 @@ func (m *Monitor) Faults() []admin.Fault {
 				out,
 				admin.Fault{
 					Code:    "recovering",
-					Message: "the node's cell serves nothing until it has reconciled with all other cells: `baton cells list` on this node shows what it waits for",
+					Message: "the node's cell serves nothing until it has reconciled with all other cells: `baton cells` on this node shows what it waits for",
 				},
 			)
 		}
