@@ -50,7 +50,7 @@ func ReadVersion(ctx context.Context, s *baton.Session, key string, options ...b
 	if !v.Found {
 		return 0, r, nil
 	}
-	n, err := parseVersion(v.Value)
+	n, err := ParseVersion(v.Value)
 	return n, r, err
 }
 
@@ -61,8 +61,9 @@ func EncodeVersion(v int64, filler int) []byte {
 	return append(out, bytes.Repeat([]byte{'x'}, filler)...)
 }
 
-// parseVersion reads the number that a value begins with.
-func parseVersion(b []byte) (int64, error) {
+// ParseVersion reads the number that a value begins with.
+// ParseVersion returns the number in a value of EncodeVersion.
+func ParseVersion(b []byte) (int64, error) {
 	head, _, _ := bytes.Cut(b, []byte{' '})
 	return strconv.ParseInt(string(head), 10, 64)
 }

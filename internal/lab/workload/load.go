@@ -110,7 +110,7 @@ func (l *Load) Open(ctx context.Context, f *localcluster.Cluster, n int) error {
 // recordEvents records the session's pushes and moves in the ledger.
 func (l *Load) recordEvents(ls *loadSession) {
 	ls.s.OnPush(func(m baton.Push) {
-		v, _ := parseVersion(m.Payload)
+		v, _ := checker.ParseVersion(m.Payload)
 		l.Ledger.AddDelivery(checker.Delivery{Session: ls.ID, Seq: m.Seq, Epoch: m.Epoch, Value: v})
 	})
 	ls.s.OnMove(func(m baton.Move) {
