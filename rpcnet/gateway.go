@@ -1,7 +1,6 @@
 package rpcnet
 
 import (
-	"context"
 	"net"
 	"time"
 
@@ -21,27 +20,6 @@ const StreamsPerPageSession = 3
 // A stream is reset if its client sends nothing for heartbeatsMissed intervals.
 // holding is the connection's part of ServerConfig.Budget.
 func (s *Server) ServeConn(mc MuxConn, holding *connlimit.Holding, heartbeat time.Duration) {
-	s.serveGateway(mc, holding, heartbeat, func(c *serverConn) {
-		c.sessionsMax, c.warmMax = (StreamsPerPageSession-1)*c.sessionsMax, c.sessionsMax
-		s.serveStreams(c, &s.shared)
-	})
-}
-
-// ServeStream is ServeConn for a connection with a single stream, which it
-// serves on the caller's goroutine.
-func (s *Server) ServeStream(mc MuxConn, stream MuxStream, holding *connlimit.Holding, heartbeat time.Duration) {
-	s.serveGateway(mc, holding, heartbeat, func(c *serverConn) {
-		s.addConn(c)
-		defer s.removeConn(c)
-		defer context.AfterFunc(s.ctx, func() { closeConn(mc) })()
-		if st := s.addStream(c, stream, &s.shared); st != nil {
-			s.serveStream(st)
-		}
-		closeConn(mc)
-	})
-}
-
-func (s *Server) serveGateway(mc MuxConn, holding *connlimit.Holding, heartbeat time.Duration, serve func(*serverConn)) {
 	s.mu.Lock()
 	closing := s.closing
 	if !closing {
@@ -55,7 +33,8 @@ func (s *Server) serveGateway(mc MuxConn, holding *connlimit.Holding, heartbeat 
 	defer s.workers.Done()
 	c := s.newConn(mc, holding)
 	c.heartbeat = heartbeat
-	serve(c)
+	c.sessionsMax, c.warmMax = (StreamsPerPageSession-1)*c.sessionsMax, c.sessionsMax
+	s.serveStreams(c, &s.shared)
 }
 
 // AdmitGatewayConn counts a gateway's connection against the server's limits. The caller

@@ -26,6 +26,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/gateway/web"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -34,6 +35,7 @@ import (
 	"github.com/baton-cluster/baton/server/auth"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
+	"github.com/baton-cluster/baton/test/rig/wschannel"
 )
 
 // TestAccessTable checks each cell of the first table in docs/security.md. The clients send
@@ -404,16 +406,19 @@ func dialQUIC(a *accessCluster, addr string) opener {
 }
 
 func dialWebSocket(a *accessCluster, addr string) opener {
-	return func() (io.ReadWriteCloser, error) {
-		ws, _, err := websocket.Dial(a.ctx, "ws://"+addr+"/baton", &websocket.DialOptions{Subprotocols: []string{"baton.1"}})
-		if err != nil {
-			return nil, err
-		}
-		return struct {
-			io.ReadWriter
-			io.Closer
-		}{websocket.NetConn(a.ctx, ws, websocket.MessageBinary), closerFunc(ws.CloseNow)}, nil
+	return func() (io.ReadWriteCloser, error) { return dialChannel(a.ctx, addr) }
+}
+
+// dialChannel returns the only channel of a new WebSocket.
+func dialChannel(ctx context.Context, addr string) (io.ReadWriteCloser, error) {
+	ws, _, err := websocket.Dial(ctx, "ws://"+addr+web.Path, &websocket.DialOptions{Subprotocols: []string{web.SubprotocolMux}})
+	if err != nil {
+		return nil, err
 	}
+	return wschannel.New(struct {
+		io.ReadWriter
+		io.Closer
+	}{websocket.NetConn(ctx, ws, websocket.MessageBinary), closerFunc(ws.CloseNow)}), nil
 }
 
 type closerFunc func() error

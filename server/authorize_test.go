@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/coder/websocket"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton"
@@ -119,12 +118,11 @@ func (c *testCluster) openByWebSocket(ctx context.Context, credentials string) w
 // firstFrame sends a WebSocket's first frame to a node, and returns its answer.
 func (c *testCluster) firstFrame(ctx context.Context, addr string, first *wire.ClientFrame) *wire.ServerFrame {
 	c.t.Helper()
-	ws, _, err := websocket.Dial(ctx, "ws://"+addr+"/baton", &websocket.DialOptions{Subprotocols: []string{"baton.1"}})
+	conn, err := dialChannel(ctx, addr)
 	rig.Must(c.t, err)
-	defer func() { _ = ws.CloseNow() }()
+	defer conn.Close()
 	b, err := rpcnet.AppendFrame(nil, first, wire.FrameBytesMax)
 	rig.Must(c.t, err)
-	conn := websocket.NetConn(ctx, ws, websocket.MessageBinary)
 	_, err = conn.Write(b)
 	rig.Must(c.t, err)
 	b, err = rpcnet.ReadFrame(bufio.NewReader(conn), wire.FrameBytesMax, nil)

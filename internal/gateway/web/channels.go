@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// With SubprotocolMux the bytes of a WebSocket are records. A record has its length, a kind, the number of a channel,
+// The bytes of a WebSocket are records. A record has its length, a kind, the number of a channel,
 // and a payload; numbers have four bytes, big-endian. Each channel is one rpcnet stream.
 const (
 	// recordData has bytes of the stream. With a number above all earlier ones, it opens a channel.
@@ -42,7 +42,7 @@ const (
 	silenceMax = 4 * heartbeat
 )
 
-// channels adapts a WebSocket with SubprotocolMux to rpcnet.MuxConn.
+// channels adapts a WebSocket to rpcnet.MuxConn.
 type channels struct {
 	*wsConn
 	ws        *wsStream

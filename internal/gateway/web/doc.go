@@ -1,6 +1,6 @@
 // Package web is a node's web port: the TCP port with the number of the user port. It serves WebSockets, the
 // JavaScript client at /baton.js, and the handlers that the node adds, over HTTP/1.1 or, with TLS, HTTP/2.
 //
-// A WebSocket carries one rpcnet stream, or many as channels; see channels.go. Streams have the same frames as a Go
+// A WebSocket carries many rpcnet streams as channels; see channels.go. Streams have the same frames as a Go
 // client's. This package only moves bytes, and does not interpret the frames, which docs/reference/protocol.md describes.
 package web

@@ -134,8 +134,8 @@ func TestPagesBehindAProxyAreCountedApart(t *testing.T) {
 	}
 	var pages []*stream
 	for i := range 4 {
-		s, err := dialWebSocket(t, n.addr, &websocket.DialOptions{
-			Subprotocols: []string{Subprotocol}, HTTPHeader: http.Header{"X-Forwarded-For": {fmt.Sprint("192.0.2.", i)}},
+		s, err := dialSingleChannel(t, n.addr, &websocket.DialOptions{
+			Subprotocols: []string{SubprotocolMux}, HTTPHeader: http.Header{"X-Forwarded-For": {fmt.Sprint("192.0.2.", i)}},
 		})
 		rig.Must(t, err)
 		s.send(openFrame())

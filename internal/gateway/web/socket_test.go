@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/wschannel"
 )
 
 // TestSocketKeeps: what the system does not take at once follows in order, also while it is written.
@@ -89,13 +90,13 @@ func TestSlowClient(t *testing.T) {
 						return c, err
 					},
 				}},
-				Subprotocols:   []string{Subprotocol},
+				Subprotocols:   []string{SubprotocolMux},
 				OnPongReceived: func(context.Context, []byte) { pongs <- struct{}{} },
 			})
 			rig.Must(t, err)
 			defer c.CloseNow()
 			c.SetReadLimit(-1)
-			nc := websocket.NetConn(ctx, c, websocket.MessageBinary)
+			nc := wschannel.New(websocket.NetConn(ctx, c, websocket.MessageBinary))
 			s := &stream{t: t, ReadWriteCloser: nc, r: bufio.NewReader(nc)}
 			s.send(openFrame())
 			s.send(requestFrame("leave", nil))

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -216,13 +215,13 @@ func (g *Gateway) refuseNonUpgradeRequest(w http.ResponseWriter, r *http.Request
 		)
 		return
 	}
-	http.Error(w, "this is for WebSockets over HTTP/1.1, with the subprotocol "+SubprotocolMux+" or "+Subprotocol, http.StatusBadRequest)
+	http.Error(w, "this is for WebSockets over HTTP/1.1, with the subprotocol "+SubprotocolMux, http.StatusBadRequest)
 }
 
 func offersSubprotocol(r *http.Request) bool {
 	for _, h := range r.Header.Values("Sec-WebSocket-Protocol") {
 		for p := range strings.SplitSeq(h, ",") {
-			if slices.Contains(subprotocols, strings.TrimSpace(p)) {
+			if strings.TrimSpace(p) == SubprotocolMux {
 				return true
 			}
 		}

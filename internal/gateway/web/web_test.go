@@ -26,6 +26,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/wschannel"
 )
 
 // node is a user port whose sessions answer each request with its payload.
@@ -193,11 +194,21 @@ func dialWebSocket(t *testing.T, addr string, o *websocket.DialOptions) (*stream
 	return &stream{t: t, ReadWriteCloser: nc, r: bufio.NewReader(nc)}, nil
 }
 
-var withToken = &websocket.DialOptions{Subprotocols: []string{Subprotocol, "bearer.TOKEN"}}
+// dialSingleChannel returns the only channel of a new WebSocket. The node never runs out of credit for it.
+func dialSingleChannel(t *testing.T, addr string, o *websocket.DialOptions) (*stream, error) {
+	ws, err := dialWebSocket(t, addr, o)
+	if err != nil {
+		return nil, err
+	}
+	c := wschannel.New(ws)
+	return &stream{t: t, ReadWriteCloser: c, r: bufio.NewReader(c)}, nil
+}
+
+var withToken = &websocket.DialOptions{Subprotocols: []string{SubprotocolMux, "bearer.TOKEN"}}
 
 var transports = map[string]func(t *testing.T, addr string) (*stream, error){
-	"websocket": func(t *testing.T, addr string) (*stream, error) { return dialWebSocket(t, addr, withToken) },
-	"channel":   dialChannel,
+	"unlimited credit": func(t *testing.T, addr string) (*stream, error) { return dialSingleChannel(t, addr, withToken) },
+	"limited credit":   dialChannel,
 }
 
 // TestFramesTravel: a stream carries the frames of baton/1, and the last one arrives
@@ -236,7 +247,7 @@ func TestFramesTravel(t *testing.T) {
 func (n *node) upgrade() []byte {
 	return []byte(
 		"GET " + Path + " HTTP/1.1\r\nHost: " + n.addr + "\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n" +
-			"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: " + Subprotocol + "\r\n\r\n",
+			"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: " + SubprotocolMux + "\r\n\r\n",
 	)
 }
 
@@ -257,7 +268,7 @@ func TestEarlyMessage(t *testing.T) {
 		frames, err = rpcnet.AppendFrame(frames, f, wire.FrameBytesMax)
 		rig.Must(t, err)
 	}
-	_, err = c.Write(slices.Concat(n.upgrade(), rawMessage(frames)))
+	_, err = c.Write(slices.Concat(n.upgrade(), rawMessage(appendRecord(nil, recordData, 1, frames))))
 	rig.Must(t, err)
 	for got := []byte(nil); !bytes.Contains(got, bytes.Repeat([]byte("x"), 1000)); {
 		b := make([]byte, 4096)
@@ -267,28 +278,23 @@ func TestEarlyMessage(t *testing.T) {
 	}
 }
 
-// TestMessagesHoldManyFrames: the messages of a WebSocket are a stream of bytes, so one may
-// be larger than the largest frame. A frame that is too large has a typed answer.
-func TestMessagesHoldManyFrames(t *testing.T) {
-	n := startNode(t, nil)
-	s, err := dialWebSocket(t, n.addr, withToken)
-	rig.Must(t, err)
+// TestMessagesHoldManyRecords: the messages of a WebSocket are a stream of bytes, so one may
+// be larger than the largest record. A frame that is too large has a typed answer.
+func TestMessagesHoldManyRecords(t *testing.T) {
+	const size = 15_000
+	p := dialPage(t, startNode(t, nil).addr)
+	s, c := p.open()
 	s.send(openFrame())
-	var message []byte
-	for range 3 {
-		message, err = rpcnet.AppendFrame(message, requestFrame("echo", make([]byte, wire.FrameBytesMax/2)), wire.FrameBytesMax)
-		rig.Must(t, err)
-	}
-	_, err = s.Write(message)
+	frame, err := rpcnet.AppendFrame(nil, requestFrame("echo", make([]byte, size)), wire.FrameBytesMax)
+	rig.Must(t, err)
+	_, err = p.ws.Write(bytes.Repeat(appendRecord(nil, recordData, c.id, frame), 3))
 	rig.Must(t, err)
 	for i := range 3 {
-		if f, err := s.recv(); len(f.GetResponse().GetPayload()) != wire.FrameBytesMax/2 {
+		if f, err := s.recv(); len(f.GetResponse().GetPayload()) != size {
 			t.Fatalf("frame %d of a message: %v", i, err)
 		}
 	}
-	large := make([]byte, 4+wire.FrameBytesMax+1000)
-	binary.BigEndian.PutUint32(large, uint32(len(large)-4))
-	_, err = s.Write(large)
+	_, err = s.Write(binary.BigEndian.AppendUint32(nil, wire.FrameBytesMax+1000))
 	rig.Must(t, err)
 	if f, err := s.recv(); f.GetBye().GetCode() != wire.Code_FRAME_TOO_LARGE {
 		t.Errorf("a frame that is too large gets %v, %v", f, err)
@@ -298,6 +304,7 @@ func TestMessagesHoldManyFrames(t *testing.T) {
 // TestLargeFramesComeInParts: a browser hands a message over when it is complete, and a
 // client that saw nothing until then would take a slow network for a lost one.
 func TestLargeFramesComeInParts(t *testing.T) {
+	const size = receiveWindow - 1000
 	n := startNode(t, nil)
 	c, _, err := websocket.Dial(rig.Context(t), "ws://"+n.addr+Path, withToken)
 	rig.Must(t, err)
@@ -305,10 +312,12 @@ func TestLargeFramesComeInParts(t *testing.T) {
 	c.SetReadLimit(-1)
 	frames, err := rpcnet.AppendFrame(nil, openFrame(), wire.FrameBytesMax)
 	rig.Must(t, err)
-	frames, err = rpcnet.AppendFrame(frames, requestFrame("echo", make([]byte, wire.FrameBytesMax/2)), wire.FrameBytesMax)
+	frames, err = rpcnet.AppendFrame(frames, requestFrame("echo", make([]byte, size)), wire.FrameBytesMax)
 	rig.Must(t, err)
-	rig.Must(t, c.Write(rig.Context(t), websocket.MessageBinary, frames))
-	for got := 0; got < wire.FrameBytesMax/2; {
+	for part := range slices.Chunk(frames, recordDataMax) {
+		rig.Must(t, c.Write(rig.Context(t), websocket.MessageBinary, appendRecord(nil, recordData, 1, part)))
+	}
+	for got := 0; got < size; {
 		_, part, err := c.Read(rig.Context(t))
 		rig.Must(t, err)
 		got += len(part)
@@ -319,79 +328,30 @@ func TestLargeFramesComeInParts(t *testing.T) {
 }
 
 // TestByeComesAtAnyTime: a client has the last frame and a clean end, whether it is silent or in the
-// middle of a message when the node ends the stream.
+// middle of a frame when the node ends the stream.
 func TestByeComesAtAnyTime(t *testing.T) {
 	n := startNode(t, nil)
 	large := make([]byte, 100<<10)
 	for _, sends := range []int{0, 1, len(large) / 2} {
-		ctx := rig.Context(t)
-		ws, _, err := websocket.Dial(ctx, "ws://"+n.addr+Path, withToken)
-		rig.Must(t, err)
-		nc := websocket.NetConn(ctx, ws, websocket.MessageBinary)
-		s := &stream{t: t, ReadWriteCloser: nc, r: bufio.NewReader(nc)}
+		s, _ := dialPage(t, n.addr).open()
 		s.send(openFrame())
 		s.send(requestFrame("leave", nil))
 		st := <-n.left
 		frame, err := rpcnet.AppendFrame(nil, requestFrame("echo", large), wire.FrameBytesMax)
 		rig.Must(t, err)
-		message, err := ws.Writer(ctx, websocket.MessageBinary)
-		rig.Must(t, err)
-		_, err = message.Write(frame[:sends])
+		_, err = s.Write(frame[:sends])
 		rig.Must(t, err)
 		st.Bye(wire.Code_MOVED, "the session was moved")
 		f, err := s.recv()
 		if err != nil || f.GetBye().GetCode() != wire.Code_MOVED {
 			t.Fatalf("%d bytes sent: got %v, %v", sends, f, err)
 		}
-		rig.Must(t, message.Close())
 		if _, err := s.recv(); err != io.EOF {
-			t.Errorf("%d bytes sent: the WebSocket ended with %v, want a clean end", sends, err)
+			t.Errorf("%d bytes sent: the channel ended with %v, want a clean end", sends, err)
 		}
 	}
 }
 
-// TestByeComesWithinHeader: the end is clean for a client of whose message one byte has come.
-func TestByeComesWithinHeader(t *testing.T) {
-	n := startNode(t, nil)
-	c, err := net.Dial("tcp", n.addr)
-	rig.Must(t, err)
-	defer c.Close()
-	rig.Must(t, c.SetDeadline(time.Now().Add(30*time.Second)))
-	message := func(f *wire.ClientFrame) []byte {
-		b, err := rpcnet.AppendFrame(nil, f, wire.FrameBytesMax)
-		rig.Must(t, err)
-		return rawMessage(b)
-	}
-	r := bufio.NewReader(c)
-	readTo := func(text string) {
-		for got := ""; !strings.HasSuffix(got, text); {
-			b, err := r.ReadByte()
-			rig.Must(t, err)
-			got += string(b)
-		}
-	}
-	last := message(requestFrame("echo", make([]byte, 2000)))
-	_, err = c.Write(
-		slices.Concat(
-			n.upgrade(),
-			message(openFrame()),
-			message(requestFrame("leave", nil)),
-			message(requestFrame("echo", []byte("here"))),
-			last[:1],
-		),
-	)
-	rig.Must(t, err)
-	readTo("here")
-	(<-n.left).Bye(wire.Code_MOVED, "moved")
-	readTo("moved")
-	_, err = c.Write(append(last[1:], 0x88, 0x82, 0, 0, 0, 0, 0x03, 0xe8)) // close, with the code 1000
-	rig.Must(t, err)
-	if end, err := io.ReadAll(r); err != nil || !bytes.Equal(end, []byte{0x88, 2, 0x03, 0xe8}) {
-		t.Errorf("the WebSocket ended with %x, %v, want a close with the code 1000", end, err)
-	}
-}
-
-// TestTextIsRefused: frames are bytes, and a client in doubt learns that from the close code.
 // TestNoDataAfterClose: whatever makes the library send its Close frame, no message follows it.
 func TestNoDataAfterClose(t *testing.T) {
 	for name, last := range map[string][]byte{
@@ -413,14 +373,13 @@ func TestNoDataAfterClose(t *testing.T) {
 			}
 			ws, err := websocket.Accept(pipeHijacker{httptest.NewRecorder(), server, out}, r, nil)
 			rig.Must(t, err)
-			st := &wsStream{ws: ws, tcp: server, in: bufio.NewReader(strings.NewReader("")), out: out, conn: &wsConn{ctx: t.Context()}}
-			st.changed.L = &st.mu
+			st := &wsStream{ws: ws, out: out}
 			// Payload bytes that look like a Close frame are none.
 			for _, size := range []int{3 * messageBufferBytes, 2} {
 				_, err = st.Write(bytes.Repeat([]byte{finalClose}, size))
 				rig.Must(t, err)
 			}
-			go st.ReadByte()
+			go st.Read(make([]byte, 1))
 			_, err = client.Write(last)
 			rig.Must(t, err)
 			<-sent.closed
@@ -451,6 +410,7 @@ func (p pipeHijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return p.conn, bufio.NewReadWriter(bufio.NewReader(p.conn), bufio.NewWriterSize(p.out, bufferBytes)), nil
 }
 
+// TestTextIsRefused: frames are bytes, and a client in doubt learns that from the close code.
 func TestTextIsRefused(t *testing.T) {
 	n := startNode(t, nil)
 	c, _, err := websocket.Dial(rig.Context(t), "ws://"+n.addr+Path, withToken)
@@ -497,21 +457,27 @@ func TestHeartbeat(t *testing.T) {
 // TestStrangersAreBounded: what a client may not do ends its connection.
 func TestStrangersAreBounded(t *testing.T) {
 	n := startNode(t, func(c *rpcnet.ServerConfig) { c.FirstFrameTimeout, c.QueueBytesMax = 100*time.Millisecond, 2<<20 })
-	page := func(origin string) *websocket.DialOptions {
-		return &websocket.DialOptions{Subprotocols: []string{Subprotocol}, HTTPHeader: http.Header{"Origin": {origin}}}
+	from := func(origin string) *websocket.DialOptions {
+		return &websocket.DialOptions{Subprotocols: []string{SubprotocolMux}, HTTPHeader: http.Header{"Origin": {origin}}}
 	}
-	if _, err := dialWebSocket(t, n.addr, page("https://elsewhere.example")); err == nil {
+	if _, err := dialWebSocket(t, n.addr, from("https://elsewhere.example")); err == nil {
 		t.Error("a page from elsewhere is connected")
 	}
 	if _, err := dialWebSocket(t, n.addr, nil); err == nil {
 		t.Error("a WebSocket without the subprotocol is connected")
 	}
-	s, err := dialWebSocket(t, n.addr, page("http://localhost:8000"))
+	if _, err := dialWebSocket(t, n.addr, &websocket.DialOptions{Subprotocols: []string{"baton.1"}}); err == nil {
+		t.Error("a WebSocket with another subprotocol is connected")
+	}
+	ws, err := dialWebSocket(t, n.addr, from("http://localhost:8000"))
 	rig.Must(t, err)
+	silent := &page{ws: ws}
+	s, c := silent.open()
+	rig.Must(t, silent.send(recordData, c.id, nil))
 	if f, err := s.recv(); f.GetBye().GetCode() != wire.Code_DEADLINE_EXCEEDED {
 		t.Errorf("a client that says nothing gets %v, %v", f, err)
 	}
-	s, err = dialWebSocket(t, n.addr, withToken)
+	s, err = dialSingleChannel(t, n.addr, withToken)
 	rig.Must(t, err)
 	s.send(openFrame())
 	_, _ = s.Write(make([]byte, wire.FrameBytesMax))
@@ -577,7 +543,7 @@ func TestPublicCertificate(t *testing.T) {
 	ws, _, err := websocket.Dial(
 		rig.Context(t),
 		"wss://"+n.addr+Path,
-		&websocket.DialOptions{HTTPClient: client, Subprotocols: []string{Subprotocol}},
+		&websocket.DialOptions{HTTPClient: client, Subprotocols: []string{SubprotocolMux}},
 	)
 	rig.Must(t, err)
 	_ = ws.CloseNow()
@@ -664,7 +630,7 @@ func TestRefusedPagesAreLogged(t *testing.T) {
 		for range 10 {
 			r, w := httptest.NewRequest(http.MethodGet, "http://node.example.com/baton", nil), httptest.NewRecorder()
 			r.Header.Set("Origin", tc.origin)
-			r.Header.Set("Sec-WebSocket-Protocol", Subprotocol)
+			r.Header.Set("Sec-WebSocket-Protocol", SubprotocolMux)
 			g.http.Handler.ServeHTTP(w, r.WithContext(withSocket(r.Context(), &socket{})))
 			if w.Code != tc.code {
 				t.Fatalf("%d: the answer is %d", i, w.Code)

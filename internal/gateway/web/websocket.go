@@ -8,9 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"sync"
-	"time"
 
 	"github.com/coder/websocket"
 	"github.com/quic-go/quic-go"
@@ -20,10 +18,8 @@ import (
 )
 
 const (
-	// A client offers one of two WebSocket subprotocols: Subprotocol for one stream,
-	// or SubprotocolMux for many. It may also offer bearer.TOKEN, which puts the
+	// SubprotocolMux is the WebSocket subprotocol that a client must offer. It may also offer bearer.TOKEN, which puts the
 	// token in a header rather than in a URL that would be logged.
-	Subprotocol    = "baton.1"
 	SubprotocolMux = "baton.mux.1"
 	// partBytesMax bounds the messages that a node sends.
 	partBytesMax = 16 << 10
@@ -33,13 +29,7 @@ const (
 	// messageBufferBytes is how much of a message is received at a time.
 	messageBufferBytes = 4 << 10
 	frameHeaderBytes   = 4 // header size of a WebSocket frame whose message fits a buffer
-	controlFrame       = 8 // bit in a frame's first byte that marks a ping, pong or close
-	// restTimeout is how long an interrupted Read waits for the rest of a
-	// message.
-	restTimeout = 2 * time.Second
 )
-
-var subprotocols = []string{SubprotocolMux, Subprotocol}
 
 var messageBuffers = sync.Pool{New: func() any { return new([messageBufferBytes]byte) }}
 
@@ -64,7 +54,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 	h := &hijacker{ResponseWriter: w}
 	ws, err := websocket.Accept(h, r, &websocket.AcceptOptions{
-		Subprotocols: subprotocols, InsecureSkipVerify: true, // the origin was checked
+		Subprotocols: []string{SubprotocolMux}, InsecureSkipVerify: true, // the origin was checked
 	})
 	if err != nil {
 		return // Accept has sent the response
@@ -77,22 +67,15 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 		c.tls = *r.TLS
 	}
 	c.tls.NegotiatedProtocol = "websocket"
-	st := &wsStream{ws: ws, tcp: h.conn, socket: s, in: h.in, out: h.out, conn: c, workers: &g.workers}
+	st := &wsStream{ws: ws, socket: s, out: h.out, conn: c, workers: &g.workers}
 	st.socket.startBufferedWrites()
-	st.changed.L = &st.mu
+	tcp := h.conn // h would keep the request in memory
 	// The WebSocket itself gets no context, because it would register a function for each message.
-	context.AfterFunc(ctx, func() {
-		_ = st.tcp.Close()
-		st.wakeWaiters()
-	})
+	context.AfterFunc(ctx, func() { _ = tcp.Close() })
 	g.workers.Go(func() {
-		if ws.Subprotocol() == SubprotocolMux {
-			cs := newChannels(st, s.holding, g.cfg.HasLeader)
-			g.workers.Go(cs.receive)
-			g.server.ServeConn(cs, s.holding, heartbeat)
-		} else {
-			g.server.ServeStream(c, st, s.holding, heartbeat)
-		}
+		cs := newChannels(st, s.holding, g.cfg.HasLeader)
+		g.workers.Go(cs.receive)
+		g.server.ServeConn(cs, s.holding, heartbeat)
 		cancel()
 		_ = ws.CloseNow()
 	})
@@ -103,8 +86,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 type hijacker struct {
 	http.ResponseWriter
 	conn net.Conn
-	in   *bufio.Reader // reads from conn
-	out  *frameWriter  // writes to conn
+	out  *frameWriter // writes to conn
 }
 
 func (w *hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -121,9 +103,9 @@ func (w *hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if len(early) > 0 {
 		from = io.MultiReader(bytes.NewReader(bytes.Clone(early)), c)
 	}
-	w.in = bufio.NewReaderSize(from, max(bufferBytes, len(early)))
-	_, err = w.in.Peek(len(early)) // fill the buffer: the library keeps only buffered bytes
-	return c, bufio.NewReadWriter(w.in, bufio.NewWriterSize(w.out, bufferBytes)), err
+	in := bufio.NewReaderSize(from, max(bufferBytes, len(early)))
+	_, err = in.Peek(len(early)) // fill the buffer: the library keeps only buffered bytes
+	return c, bufio.NewReadWriter(in, bufio.NewWriterSize(w.out, bufferBytes)), err
 }
 
 // socketOf returns the socket below a connection from the gateway's listener.
@@ -142,7 +124,7 @@ func remoteAddr(s string) net.Addr {
 	return a
 }
 
-// wsConn adapts a WebSocket to rpcnet.MuxConn.
+// wsConn has the methods of rpcnet.MuxConn that concern the whole WebSocket. channels adds AcceptStream.
 type wsConn struct {
 	ctx    context.Context // ends with the WebSocket
 	cancel context.CancelFunc
@@ -150,8 +132,7 @@ type wsConn struct {
 	tls    tls.ConnectionState
 }
 
-func (c *wsConn) OpenStream() (rpcnet.MuxStream, error)                  { return nil, net.ErrClosed }
-func (c *wsConn) AcceptStream(context.Context) (rpcnet.MuxStream, error) { return nil, net.ErrClosed }
+func (c *wsConn) OpenStream() (rpcnet.MuxStream, error) { return nil, net.ErrClosed }
 
 func (c *wsConn) CloseWithError(quic.ApplicationErrorCode, string) error {
 	c.cancel()
@@ -174,14 +155,10 @@ var complete = func() chan struct{} {
 	return c
 }()
 
-// wsStream adapts a WebSocket to rpcnet.MuxStream. A stream whose Read was
-// interrupted has ended; the server then reads only to detect the client's
-// close.
+// wsStream reads and writes the messages of a WebSocket as a stream of bytes.
 type wsStream struct {
 	ws      *websocket.Conn
-	tcp     net.Conn      // the TCP connection, or the TLS connection on top of it
-	socket  *socket       // below tcp, or tcp itself
-	in      *bufio.Reader // the reader below ws
+	socket  *socket
 	out     *frameWriter
 	conn    *wsConn
 	workers *sync.WaitGroup
@@ -190,23 +167,7 @@ type wsStream struct {
 	message io.Reader
 	buf     *[messageBufferBytes]byte
 	unread  []byte
-
-	mu          sync.Mutex
-	changed     sync.Cond
-	state       readState
-	interrupted bool // SetReadDeadline has interrupted Read
-	deadlineSet bool // interruptRead has set a read deadline on tcp
-	closing     bool
 }
-
-// readState is the input that Read is waiting for.
-type readState int
-
-const (
-	notReading readState = iota
-	nextMessage
-	restOfMessage
-)
 
 // Read reads the bytes of the client's messages. To save memory, it holds no buffer while it
 // waits for a message.
@@ -224,44 +185,19 @@ func (s *wsStream) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// ReadByte makes a wsStream an io.ByteReader: its reads are from memory.
-func (s *wsStream) ReadByte() (byte, error) {
-	var b [1]byte
-	_, err := s.Read(b[:])
-	return b[0], err
-}
-
 // awaitMessageData waits for the next message, or the next part of the current message.
 func (s *wsStream) awaitMessageData() error {
-	defer s.setReadState(notReading)
 	for {
 		if s.message == nil {
-			if err := s.setReadState(nextMessage); err != nil {
-				return err
-			}
-			// An interrupted Reader loses a partly read header, so treat a data frame
-			// as begun from its first byte. A ping does not count: no message need
-			// follow it.
-			if b, err := s.in.Peek(1); err == nil && b[0]&controlFrame == 0 {
-				if err := s.setReadState(restOfMessage); err != nil {
-					return err
-				}
-			}
 			kind, r, err := s.ws.Reader(context.Background())
 			if err != nil {
-				if s.connEnded() {
-					return io.EOF
-				}
-				continue
+				return io.EOF
 			}
 			if kind != websocket.MessageBinary {
 				_ = s.ws.Close(websocket.StatusUnsupportedData, "send frames in binary messages")
 				return io.EOF
 			}
 			s.message = r
-		}
-		if err := s.setReadState(restOfMessage); err != nil {
-			return err
 		}
 		buf := messageBuffers.Get().(*[messageBufferBytes]byte)
 		n, err := s.message.Read(buf[:])
@@ -273,72 +209,10 @@ func (s *wsStream) awaitMessageData() error {
 			return nil
 		}
 		messageBuffers.Put(buf)
-		if err != nil && err != io.EOF && s.connEnded() {
+		if err != nil && err != io.EOF {
 			return io.EOF
 		}
 	}
-}
-
-// setReadState records the input that Read waits for next. It returns an error
-// if Read is interrupted or the WebSocket has ended. After Close, only Close
-// reads from the WebSocket.
-func (s *wsStream) setReadState(next readState) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.state = notReading
-	if s.deadlineSet {
-		s.deadlineSet = false
-		_ = s.tcp.SetReadDeadline(time.Time{})
-	}
-	if s.closing {
-		s.changed.Broadcast()
-	}
-	if next == notReading {
-		return nil
-	}
-	for s.closing && !s.interrupted && s.conn.ctx.Err() == nil {
-		s.changed.Wait()
-	}
-	switch {
-	case s.interrupted:
-		return os.ErrDeadlineExceeded
-	case s.conn.ctx.Err() != nil:
-		return io.EOF
-	}
-	s.state = next
-	return nil
-}
-
-// connEnded reports whether a read error came from the connection, not from interruptRead.
-func (s *wsStream) connEnded() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return !s.deadlineSet
-}
-
-// interruptRead wakes a blocked Read. A partly received message gets restTimeout to
-// complete, because abandoning it would break the connection. s.mu is held.
-func (s *wsStream) interruptRead() {
-	switch s.state {
-	case nextMessage:
-		s.deadlineSet = true
-		_ = s.tcp.SetReadDeadline(time.Unix(1, 0))
-	case restOfMessage:
-		s.deadlineSet = true
-		_ = s.tcp.SetReadDeadline(time.Now().Add(restTimeout))
-	}
-	s.changed.Broadcast()
-}
-
-// SetReadDeadline supports only two values: any non-zero time interrupts Read
-// at once, and the zero time clears the interruption.
-func (s *wsStream) SetReadDeadline(t time.Time) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.interrupted = !t.IsZero(); s.interrupted {
-		s.interruptRead()
-	}
-	return nil
 }
 
 // Write sends a small frame as one message, and a large frame in parts. A
@@ -367,33 +241,4 @@ func (s *wsStream) TryWriteAll(b []byte) error {
 	defer s.socket.endTryWrite()
 	_, err := s.out.writeSmall(b)
 	return err
-}
-
-// Close starts the closing handshake after the last frame. It does not block.
-func (s *wsStream) Close() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closing = true
-	s.interruptRead()
-	s.workers.Go(s.close)
-	return nil
-}
-
-func (s *wsStream) close() {
-	s.mu.Lock()
-	for s.state != notReading {
-		s.changed.Wait()
-	}
-	s.mu.Unlock()
-	_ = s.ws.Close(websocket.StatusNormalClosure, "")
-	s.conn.cancel()
-}
-
-func (s *wsStream) CancelRead(quic.StreamErrorCode)  { s.conn.cancel() }
-func (s *wsStream) CancelWrite(quic.StreamErrorCode) { s.conn.cancel() }
-
-func (s *wsStream) wakeWaiters() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.changed.Broadcast()
 }

@@ -21,7 +21,6 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/gateway/web"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/pki"
@@ -108,7 +107,7 @@ func dialHTTP(ctx context.Context, s source) (net.Conn, error)  { return s.dialW
 func dialHTTP2(ctx context.Context, s source) (net.Conn, error) { return s.dialWeb(ctx, "h2") }
 
 func dialChannels(ctx context.Context, s source) (net.Conn, error) {
-	return s.dialWebSocket(ctx, web.SubprotocolMux)
+	return s.dialWebSocket(ctx)
 }
 
 func dialEnrolment(ctx context.Context, s source) (net.Conn, error) {

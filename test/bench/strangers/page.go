@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/gateway/web"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig/wschannel"
 )
 
 // source makes connections from a loopback address to one port.
@@ -46,10 +47,10 @@ func (s source) dialWeb(ctx context.Context, protocol string) (net.Conn, error) 
 }
 
 // dialWebSocket returns the bytes of a WebSocket's messages as a connection.
-func (s source) dialWebSocket(ctx context.Context, subprotocol string) (net.Conn, error) {
+func (s source) dialWebSocket(ctx context.Context) (net.Conn, error) {
 	transport := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return s.dialWeb(ctx, "http/1.1") }}
 	ws, _, err := websocket.Dial(ctx, "ws://"+s.target+web.Path, &websocket.DialOptions{
-		Subprotocols: []string{subprotocol}, HTTPClient: &http.Client{Transport: transport},
+		Subprotocols: []string{web.SubprotocolMux}, HTTPClient: &http.Client{Transport: transport},
 	})
 	if err != nil {
 		return nil, err
@@ -57,8 +58,8 @@ func (s source) dialWebSocket(ctx context.Context, subprotocol string) (net.Conn
 	return websocket.NetConn(ctx, ws, websocket.MessageBinary), nil
 }
 
-// page is a WebSocket with one stream.
-type page struct{ net.Conn }
+// page is a WebSocket with one channel.
+type page struct{ *wschannel.Stream }
 
 // logIn connects a page of a user, which opens a session at the node that it has reached.
 func logIn(ctx context.Context, operator *admin.Client, from source, user string) (page, error) {
@@ -67,11 +68,11 @@ func logIn(ctx context.Context, operator *admin.Client, from source, user string
 	if open.Credentials, err = openTokens(operator, user)(ctx, open.GetSession()); err != nil {
 		return page{}, err
 	}
-	c, err := from.dialWebSocket(ctx, web.Subprotocol)
+	c, err := from.dialWebSocket(ctx)
 	if err != nil {
 		return page{}, err
 	}
-	p := page{c}
+	p := page{wschannel.New(c)}
 	if err = p.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: open}}); err == nil {
 		_, err = p.await(func(f *wire.ServerFrame) bool { return f.GetAttached() != nil })
 	}

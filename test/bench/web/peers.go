@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig/wschannel"
 )
 
 // payload is what is echoed.
@@ -36,7 +37,7 @@ type peer struct {
 }
 
 var peers = map[string]peer{
-	"baton":      {"/baton", []string{"baton.1"}, websocket.MessageBinary, greetBaton, askBaton, takeBaton, joinBaton, sayBaton},
+	"baton":      {"/baton", []string{"baton.mux.1"}, websocket.MessageBinary, greetPage, askPage, takePage, joinPage, sayPage},
 	"baton-quic": {"", nil, 0, greetBaton, askBaton, takeBaton, joinBaton, sayBaton},
 	"socketio":   {"/socket.io/?EIO=4&transport=websocket", nil, websocket.MessageText, greetSocketIO, askSocketIO, takeSocketIO, nil, nil},
 	"centrifuge": {
@@ -128,6 +129,39 @@ func takeBaton(b []byte) (replied bool, answer []byte) {
 		b = b[end:]
 	}
 	return replied, answer
+}
+
+// A page sends the frames of Baton in a channel of its WebSocket. It has one small request on its way at most, so it never runs
+// out of credit.
+
+func greetPage(ctx context.Context, c link, r room) error { return greetBaton(ctx, openingLink{c}, r) }
+func joinPage(ctx context.Context, c link, r room) error  { return joinBaton(ctx, openingLink{c}, r) }
+func sayPage(n uint64, r room) []byte                     { return wschannel.Encode(sayBaton(n, r)) }
+func askPage(n uint64) []byte                             { return wschannel.Encode(askBaton(n)) }
+
+func takePage(b []byte) (replied bool, answer []byte) {
+	if frames := wschannel.Decode(b); len(frames) > 0 {
+		replied, answer = takeBaton(frames)
+	}
+	if answer != nil {
+		answer = wschannel.Encode(answer)
+	}
+	return replied, answer
+}
+
+// openingLink carries the frame that opens a page's channel, and the node's response.
+type openingLink struct{ ws link }
+
+func (l openingLink) Write(ctx context.Context, kind websocket.MessageType, b []byte) error {
+	return l.ws.Write(ctx, kind, wschannel.EncodeFirst(b))
+}
+
+func (l openingLink) Read(ctx context.Context) (websocket.MessageType, []byte, error) {
+	kind, b, err := l.ws.Read(ctx)
+	if err != nil {
+		return 0, nil, err
+	}
+	return kind, wschannel.Decode(b), nil
 }
 
 func greetSocketIO(ctx context.Context, c link, _ room) error {
