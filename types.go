@@ -20,9 +20,6 @@ type OpenOptions struct {
 	TTL time.Duration
 	// Shared lets several clients attach at once.
 	Shared bool
-	// Disposable lets the session expire early if its user reaches the quota of sessions, and nobody uses it. Set it for a
-	// session that nobody can resume once its client has gone. It has no effect on a shared session.
-	Disposable bool
 	// Node is the id or name of the preferred owner. It is ignored if the node cannot be reached, or if
 	// ID is in another cell than the node.
 	Node string

@@ -19,7 +19,6 @@ type RestoreRequest struct {
 	SecretHash   []byte `json:"secret_hash"` // see HashSecret
 	TTLUS        uint64 `json:"ttl_us"`
 	Shared       bool   `json:"shared,omitempty"`
-	Disposable   bool   `json:"disposable,omitempty"`
 	Identity     string `json:"identity,omitempty"`
 	Address      []byte `json:"address,omitempty"`
 	TokenName    string `json:"token_name,omitempty"`

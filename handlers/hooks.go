@@ -73,8 +73,7 @@ func (m *Mux) OnLeave(hook func(tx *Tx, member Member) error) {
 // send messages. The session ends with the hook's commit, also after an error, unless the hook sets an
 // alarm or starts a task; then the TTL starts again afterwards.
 //
-// The hook does not run if the session has no owner for a minute after its TTL, nor for an idle session
-// that makes room for a new session under its user's quota.
+// The hook does not run if the session has no owner for a minute after its TTL.
 func (m *Mux) OnExpiry(hook func(tx *Tx) error) {
 	mustBeNew("OnExpiry", m.onExpiry != nil)
 	m.onExpiry = hook

@@ -24,9 +24,6 @@ type SessionOptions struct {
 	TTL time.Duration
 	// Shared lets several clients attach at once.
 	Shared bool
-	// Disposable lets the session expire early if its user reaches the quota of sessions, and nobody uses it. Set it for a
-	// session that nobody can resume once its client has gone. It has no effect on a shared session.
-	Disposable bool
 	// Identity is the name of the user for whom the session is opened, as if that user had
 	// opened it: the session counts towards the user's quota, and other users cannot attach
 	// unless it is shared.

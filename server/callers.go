@@ -25,12 +25,10 @@ func (n *Node) openGate(context.Context) error {
 		UserRate: n.cfg.UserRate, Tuning: n.tuning(), View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log,
 	})
 	n.callers = access.NewCallers(access.CallersConfig{
-		Gate:      n.gate,
-		View:      n.cluster.FSM().View,
-		Subscribe: n.cluster.FSM().Subscribe,
-		Roster:    n.roster,
-		Cells:     n.cells,
-		Clock:     n.cfg.Clock,
+		Gate:   n.gate,
+		View:   n.cluster.FSM().View,
+		Roster: n.roster,
+		Clock:  n.cfg.Clock,
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame, who ingress.Admission) {
 			n.worker.Serve(st, first, who) // the worker is constructed later, and before a port serves
 		},

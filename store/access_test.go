@@ -114,32 +114,6 @@ func TestOneUserDoesNotFillARoom(t *testing.T) {
 	}
 }
 
-// At its quota a user loses the session that has been idle longest, and no session that is in use.
-func TestIdleSessionGivesWay(t *testing.T) {
-	h := newHarness(t)
-	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 5}}}})
-	open := func(id string) *wire.Command {
-		return with(as("ann", 0, h.openCmd(id, "w1")), func(c *wire.Command) {
-			o := c.GetOpen()
-			o.Disposable, o.Checked, o.Unused = true, true, []string{"room", "attached", "older", "newer", "unattached"}
-		})
-	}
-	h.ok(with(open("room"), func(c *wire.Command) { c.GetOpen().Shared = true }))
-	for _, id := range []string{"attached", "older", "newer"} {
-		h.ok(open(id))
-		h.ok(as("ann", 0, h.attachCmd(id, "c", 1)))
-	}
-	h.ok(open("unattached"))
-	h.refuse(wire.Code_QUOTA_EXCEEDED, open("next"))
-	h.ok(h.detachCmd("older", 1))
-	h.time++
-	h.ok(h.detachCmd("newer", 1))
-	h.ok(open("next"))
-	if gone := h.s.Location("older").Gone; gone != wire.Code_SESSION_EXPIRED || h.s.Counts().Sessions != 5 {
-		t.Errorf("the older session is %v, and there are %d", gone, h.s.Counts().Sessions)
-	}
-}
-
 // P9: the many replies of one user do not push out another user's window, also if that is the largest.
 func TestOneUserDoesNotEvictReplies(t *testing.T) {
 	h := newHarness(t)

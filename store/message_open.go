@@ -58,12 +58,12 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 		SecretHash: make([]byte, wire.HashBytes),
 		Nonce:      binary.BigEndian.AppendUint64(senderDigest(m), hashOfLog(tx)),
 	}
-	switch _, fits := sessionsToReplace(tx, s, func(func(*state.Session) bool) {}); {
+	switch {
 	case tx.Cells().CheckHome(s.ID) != wire.Code_OK || holdsOpen(tx, s.ID):
 		return wire.Code_RETRY
 	case tx.WouldExceedBudget(s.Bytes() + state.MessageCharge(m)):
 		return wire.Code_BUDGET_EXCEEDED
-	case !fits:
+	case !fitsQuotas(tx, s):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	s.ResetTTL(tx.TimeUS())

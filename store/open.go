@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
-	"iter"
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -42,25 +41,13 @@ func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code 
 		Token:          c.GetToken(),
 		TTLUS:          c.GetTtlUs(),
 		Shared:         c.GetShared(),
-		Disposable:     c.GetDisposable(),
 		IsNew:          c.GetIsNew(),
 	}
 	if code := checkOpen(tx, c, s.Bytes()); code != wire.Code_OK {
 		return code
 	}
-	idle := replaceableSessions(tx, c)
-	replaced, ok := sessionsToReplace(tx, s, idle)
-	switch {
-	case ok && len(replaced) > 0 && !c.GetChecked():
-		for other := range idle {
-			res.Idle = append(res.Idle, other.ID)
-		}
-		return wire.Code_RETRY
-	case !ok:
+	if !fitsQuotas(tx, s) {
 		return wire.Code_QUOTA_EXCEEDED
-	}
-	for _, id := range replaced {
-		endSession(tx, tx.Edit(id), wire.Code_SESSION_EXPIRED, "session expired")
 	}
 	s.ResetTTL(tx.TimeUS()) // a new session counts as detached (S8)
 	s.Opened = tx.SlotVersionForOpen(s.ID)
@@ -90,7 +77,7 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 		len(c.GetIdentity()) > wire.IdentityBytesMax,
 		len(c.GetAddress()) > wire.AddressBytesMax:
 		return wire.Code_BAD_REQUEST
-	case !wire.IsValidTTL(c.GetTtlUs()), len(c.GetToken()) > wire.AppCodeBytesMax, len(c.GetUnused()) > idleMax:
+	case !wire.IsValidTTL(c.GetTtlUs()), len(c.GetToken()) > wire.AppCodeBytesMax:
 		return wire.Code_BAD_REQUEST
 	case cells.CheckHome(id) != wire.Code_OK:
 		return wire.Code_OTHER_CELL
@@ -110,59 +97,11 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 	return code
 }
 
-// An Open whose identity has reached its quota may make idle sessions of that identity expire early. replacedMax is the
-// most sessions that one Open ends in this way, and idleMax the most that it examines (S6).
-const (
-	replacedMax = 16
-	idleMax     = 64
-)
-
-// replaceableSessions yields the sessions that the Open c may end to stay within its identity's quota, the longest idle
-// first. They are the idle sessions of that identity that were opened as disposable, and that the Open's API token
-// covers, if it has one. The log does not know whether a session has listeners or queries. So the proposer checks that
-// and repeats the Open with c.Checked, and then only the sessions in c.Unused qualify.
-func replaceableSessions(tx *state.Tx, c *wire.OpenSession) iter.Seq[*state.Session] {
-	return func(yield func(*state.Session) bool) {
-		token, seen := tx.APITokenByName(c.GetToken()), 0
-		for s := range tx.IdleSessionsOf(c.GetIdentity()) {
-			covered := c.GetToken() == "" || token != nil && token.Covers(s.ID)
-			unused := !c.GetChecked() || slices.Contains(c.GetUnused(), s.ID)
-			if seen++; seen > idleMax || covered && unused && !yield(s) {
-				return
-			}
-		}
-	}
-}
-
-// sessionsToReplace checks whether the new session s fits the quotas of its identity, its address and its API token. If
-// the identity's quota is exceeded, it takes sessions from the iterator replaceable until s fits, and returns their
-// ids; the caller must end them. ok is false if s still exceeds a quota.
-//
-// A user who closes a browser tab leaves a session behind and loses its secret. When an identity reaches its quota, its
-// longest idle session therefore expires early.
-func sessionsToReplace(tx *state.Tx, s *state.Session, replaceable iter.Seq[*state.Session]) (replaced []string, ok bool) {
-	ofToken := tx.TokenAllowance(s.Token)
+// fitsQuotas reports whether the new session s fits the quotas of its identity, its address and its API token.
+func fitsQuotas(tx *state.Tx, s *state.Session) bool {
+	fits := func(a state.Allowance) bool { return !a.WouldBeExceeded(1, s.Bytes(), s.Shared) }
 	ofIdentity, ofAddress := tx.Allowances(s.Identity, s.Address)
-	exceeded := func(a state.Allowance) bool { return a.WouldBeExceeded(1, s.Bytes(), s.Shared) }
-	release := func(a *state.Allowance, idle *state.Session) {
-		a.Sessions, a.PrivateBytes = a.Sessions-1, a.PrivateBytes-int64(idle.Bytes())
-	}
-	if exceeded(ofIdentity) {
-		for idle := range replaceable {
-			replaced = append(replaced, idle.ID)
-			release(&ofIdentity, idle)
-			if bytes.Equal(idle.Address, s.Address) {
-				release(&ofAddress, idle)
-			}
-			if idle.Token == s.Token {
-				release(&ofToken, idle)
-			}
-			if !exceeded(ofIdentity) || len(replaced) == replacedMax {
-				break
-			}
-		}
-	}
-	return replaced, !exceeded(ofIdentity) && !exceeded(ofAddress) && !exceeded(ofToken)
+	return fits(ofIdentity) && fits(ofAddress) && fits(tx.TokenAllowance(s.Token))
 }
 
 // A client that gets no response to an Open sends it to another node. If that copy is refused, the first must not open

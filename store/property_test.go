@@ -283,9 +283,6 @@ func (g *generator) command() *wire.Command {
 				"",
 				"a",
 			),
-			Disposable: !g.rarely("kept"),
-			Checked:    rapid.Bool().Draw(g.t, "checked"),
-			Unused:     []string{"a", g.pick("unused", "b", "c")},
 		}}}
 	case "register":
 		g.nonces++

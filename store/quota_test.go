@@ -1,11 +1,9 @@
 package store
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store/state"
 )
 
 // createLimitedToken creates the API token of a back end.
@@ -19,45 +17,23 @@ func ofBackend(cmd *wire.Command, quota *wire.Quota) *wire.Command {
 	return cmd
 }
 
-// A new session waits for its first client before a quota may end it, but not once a page has come and gone.
-func TestClosedTabIsIdleAtOnce(t *testing.T) {
+// At a user's quota an Open is refused, whoever sends it, and however long the user's sessions have been idle.
+func TestQuotaEndsNoSession(t *testing.T) {
 	h := newHarness(t)
-	open := func(id string) *wire.Command {
-		return with(h.openCmd(id, "w1"), func(c *wire.Command) {
-			o := c.GetOpen()
-			o.Identity, o.Disposable, o.Checked, o.Unused = "ada", true, true, []string{"tab"}
-		})
-	}
-	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 1}}))
-	h.ok(open("tab"))
-	h.refuse(wire.Code_QUOTA_EXCEEDED, open("early"))
-	h.ok(with(h.attachCmd("tab", "page", 1), func(c *wire.Command) { c.GetAttach().Guest, c.GetAttach().Identity = true, "ada" }))
-	h.ok(with(h.detachCmd("tab", 1), func(c *wire.Command) { c.GetDetach().Forget = true }))
-	h.ok(open("next"))
-}
-
-func TestQuotaEndsOnlyWhatItMay(t *testing.T) {
-	h := newHarness(t)
-	open := func(id, token string, disposable bool, unused ...string) *wire.Command {
-		return with(h.openCmd(id, "w1"), func(c *wire.Command) {
-			o := c.GetOpen()
-			o.Identity, o.Token, o.Disposable, o.Checked, o.Unused = "ada", token, disposable, unused != nil, unused
-		})
+	open := func(id, token string) *wire.Command {
+		return with(as("ada", 0, h.openCmd(id, "w1")), func(c *wire.Command) { c.GetOpen().Token = token })
 	}
 	h.createLimitedToken("blog", "blog:", nil)
-	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 3}}))
-	h.ok(open("a-kept", "", false))
-	h.ok(open("b-tab", "", true))
-	h.ok(open("c-tab", "", true))
-	h.tick(state.FirstAttachUS)
-	h.refuse(wire.Code_QUOTA_EXCEEDED, open("blog:1", "blog", false, "b-tab"))
-	if res := h.refuse(wire.Code_RETRY, open("next", "", false)); !slices.Equal(res.Idle, []string{"b-tab", "c-tab"}) {
-		t.Errorf("the sessions to check are %v", res.Idle)
-	}
-	h.refuse(wire.Code_QUOTA_EXCEEDED, open("next", "", false, "a-kept"))
-	h.ok(open("next", "", false, "c-tab"))
-	if !h.s.HasSession("a-kept") || !h.s.HasSession("b-tab") || h.s.HasSession("c-tab") {
-		t.Error("another session than the unused one has ended")
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 2}}))
+	h.ok(open("unused", ""))
+	h.ok(open("left", ""))
+	h.ok(as("ada", 0, h.attachCmd("left", "c", 1)))
+	h.ok(h.detachCmd("left", 1))
+	h.tick(ttl / 2)
+	h.refuse(wire.Code_QUOTA_EXCEEDED, open("next", ""))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, open("blog:1", "blog"))
+	if !h.s.HasSession("unused") || !h.s.HasSession("left") {
+		t.Error("a refused Open has ended a session")
 	}
 }
 

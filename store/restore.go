@@ -49,7 +49,6 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 		SecretHash:   c.GetSecretHash(),
 		TTLUS:        c.GetTtlUs(),
 		Shared:       c.GetShared(),
-		Disposable:   c.GetDisposable(),
 		Identity:     c.GetIdentity(),
 		Address:      c.GetAddress(),
 		Token:        c.GetToken(),

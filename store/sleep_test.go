@@ -97,11 +97,11 @@ func TestBudgetsOfSleepingSessionsAndItems(t *testing.T) {
 	h.open("further", "w1")
 }
 
-func TestQuotaExpiresNoSessionWithItemsOrWithoutTTL(t *testing.T) {
+func TestSleepingSessionsCountUntilTheyExpire(t *testing.T) {
 	h := newHarness(t)
 	open := func(id string, ttlUS uint64) *wire.Command {
 		return with(h.openCmd(id, "w1"), func(c *wire.Command) {
-			c.GetOpen().Identity, c.GetOpen().TtlUs, c.GetOpen().Disposable = "ada", ttlUS, true
+			c.GetOpen().Identity, c.GetOpen().TtlUs = "ada", ttlUS
 		})
 	}
 	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 2}}))

@@ -25,9 +25,6 @@ func isValidTypeTTL(us uint64) bool { return us == 0 || wire.IsValidTTL(us) }
 func updateTTL(tx *state.Tx, s *state.Session, c *wire.Write) {
 	former := s.TTLUS
 	s.TTLUS = c.TTLAfter(former)
-	if c.GetHook().GetCreate() && c.GetTtlUs() != 0 {
-		s.Disposable = false // the opener does not decide how long the session of a type lives
-	}
 	switch {
 	case s.IsInUse() || s.ExpiresUS == 0:
 		s.ResetTTL(tx.TimeUS())

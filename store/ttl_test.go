@@ -25,7 +25,7 @@ func (h *harness) wantTTL(ttlUS, leftUS uint64) {
 func openNew(t *testing.T) *harness {
 	h := newHarness(t)
 	open := h.openCmd("s", "w1")
-	open.GetOpen().TtlUs, open.GetOpen().IsNew, open.GetOpen().Disposable = 80*second, true, true
+	open.GetOpen().TtlUs, open.GetOpen().IsNew = 80*second, true
 	h.ok(open)
 	return h
 }
@@ -34,8 +34,8 @@ func TestWriteOnlyRaisesTheTTLUnlessItAsks(t *testing.T) {
 	h := openNew(t)
 	h.ok(h.hookWrite(&wire.HookOrigin{Upgrade: true, Create: true, ShortenTtl: true}, 10*second))
 	h.wantTTL(10*second, 10*second)
-	if r := h.row("s"); r.IsNew || r.Disposable {
-		t.Errorf("after its creation the session is new: %v, and disposable: %v", r.IsNew, r.Disposable)
+	if h.row("s").IsNew {
+		t.Error("after its creation the session is still new")
 	}
 	h.ok(h.hookWrite(&wire.HookOrigin{}, wire.TTLNeverUS))
 	h.ok(h.hookWrite(&wire.HookOrigin{Upgrade: true}, 10*second))

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -52,51 +51,6 @@ func (w *twin) replaceSecret(c *wire.ReplaceSecret) *wire.Result {
 	r.SecretHash, r.SecretVersion = c.SecretHash, c.Version+1
 	delete(w.revocations, c.Session+"\x00")
 	return code(wire.Code_OK)
-}
-
-// replaceIdle expires idle sessions of the opener until the new session fits its quota, and reports
-// whether it fits all quotas then. If not, nothing expires. Nor does it if their use must be checked first.
-func (w *twin) replaceIdle(c *wire.OpenSession) (fits bool, toCheck []string) {
-	since := func(r *wire.SessionRow) uint64 {
-		if len(r.Clients) == 0 && r.AttachHigh == 0 {
-			return r.ExpiresUs - r.TtlUs + 10*second
-		}
-		return r.ExpiresUs - r.TtlUs
-	}
-	var idle, gone []*wire.SessionRow
-	for _, r := range w.sessions {
-		token := w.tokenNamed(c.Token)
-		if c.Token != "" && (token == nil || !strings.HasPrefix(r.Id, token.Prefix)) || c.Checked && !slices.Contains(c.Unused, r.Id) {
-			continue
-		}
-		if r.Disposable && r.Identity == c.Identity && !r.Shared && r.ExpiresUs != 0 && r.TtlUs != wire.TTLNeverUS &&
-			twinItemBytes(r) == 0 &&
-			since(r) <= w.cluster.TimeUs {
-			idle = append(idle, r)
-		}
-	}
-	slices.SortFunc(idle, func(a, b *wire.SessionRow) int {
-		return cmp.Or(cmp.Compare(since(a), since(b)), cmp.Compare(a.Id, b.Id))
-	})
-	size := 2048 + len(c.Session) + len(c.Identity) + len(c.Address)
-	for _, r := range idle {
-		if w.overQuota(c.Identity, nil, "", 1, size, c.Shared) {
-			delete(w.sessions, r.Id)
-			gone = append(gone, r)
-		}
-	}
-	if fits = !w.overQuota(c.Identity, c.Address, c.Token, 1, size, c.Shared); fits && len(gone) > 0 && !c.Checked {
-		for _, r := range idle {
-			toCheck = append(toCheck, r.Id)
-		}
-	}
-	for _, r := range gone {
-		w.sessions[r.Id] = r
-		if fits && toCheck == nil {
-			w.retire(r, wire.Code_SESSION_EXPIRED, "session expired")
-		}
-	}
-	return fits, toCheck
 }
 
 func twinExpel(r *wire.SessionRow, users []string) {

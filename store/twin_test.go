@@ -544,11 +544,7 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return code(wire.Code_REVOKED)
 	case w.lacksSpace(2048 + uint64(len(c.Session)+len(c.Identity)+len(c.Address))):
 		return refuse(wire.Code_BUDGET_EXCEEDED)
-	}
-	switch fits, toCheck := w.replaceIdle(c); {
-	case toCheck != nil:
-		return &wire.Result{Code: wire.Code_RETRY, Idle: toCheck}
-	case !fits:
+	case w.overQuota(c.Identity, c.Address, c.Token, 1, 2048+len(c.Session)+len(c.Identity)+len(c.Address), c.Shared):
 		return refuse(wire.Code_QUOTA_EXCEEDED)
 	}
 	r := &wire.SessionRow{
@@ -557,7 +553,6 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		TtlUs:          c.TtlUs,
 		Shared:         c.Shared,
 		OpenNonce:      c.Nonce,
-		Disposable:     c.Disposable,
 		Token:          c.Token,
 		OpenDeadlineUs: c.DeadlineUs,
 		ExpiresUs:      w.cluster.TimeUs + c.TtlUs,

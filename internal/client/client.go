@@ -406,12 +406,11 @@ func randomBytes(n int) []byte {
 
 // OpenOptions describe a session to be opened.
 type OpenOptions struct {
-	ID         string        // default: random
-	Secret     []byte        // 32 bytes; default: random
-	TTL        time.Duration // it expires after this long without a client; 1 s to 90 days or wire.TTLNever, default 1 h
-	Shared     bool          // several clients may be attached at once
-	Disposable bool          // a quota may end it when it is idle
-	Node       string        // open it at this node (id or name), if it can be reached
+	ID     string        // default: random
+	Secret []byte        // 32 bytes; default: random
+	TTL    time.Duration // it expires after this long without a client; 1 s to 90 days or wire.TTLNever, default 1 h
+	Shared bool          // several clients may be attached at once
+	Node   string        // open it at this node (id or name), if it can be reached
 }
 
 // Open opens a session and attaches to it. Errors: those of the context
@@ -442,7 +441,7 @@ func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 	for nearby := offers > 0 && !c.cfg.Relay; ; nearby, offers = false, offers-1 {
 		s, err := c.newSession(ctx, machineConfig{session: o.ID, secret: o.Secret, prefer: o.Node, anyID: offers > 0, open: &wire.OpenReq{
 			Version: wire.Version, Session: o.ID, Nonce: nonce,
-			TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared, Disposable: o.Disposable, Nearby: nearby,
+			TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared, Nearby: nearby,
 		}})
 		offer, ok := err.(idOffer)
 		if !ok {

@@ -53,7 +53,7 @@ func (r restores) propose(ctx context.Context, cmd *wire.Command) (*wire.Result,
 func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.RestoreRef, error) {
 	res, err := r.propose(ctx, &wire.Command{Kind: &wire.Command_BeginRestore{BeginRestore: &wire.BeginRestore{
 		Session: req.ID, Nonce: req.Nonce, Overwrite: req.Overwrite, DryRun: req.DryRun, Bytes: req.Bytes, ItemBytes: req.ItemBytes,
-		SecretHash: req.SecretHash, TtlUs: req.TTLUS, Shared: req.Shared, Disposable: req.Disposable,
+		SecretHash: req.SecretHash, TtlUs: req.TTLUS, Shared: req.Shared,
 		Identity: req.Identity, Address: req.Address, Token: req.TokenName, StateVersion: req.StateVersion,
 	}}})
 	ref := admin.RestoreRef{ID: req.ID, Nonce: req.Nonce, Number: res.GetCurrent(), Replaces: res.GetEpoch() != 0}

@@ -30,7 +30,6 @@ func (w *Worker) applyType(o *wire.OpenSession) error {
 	}
 	if opening.TTLUS != 0 {
 		o.TtlUs = opening.TTLUS
-		o.Disposable = false
 	}
 	o.IsNew = opening.IsNew
 	return nil

@@ -130,7 +130,6 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 		FirstEpoch:     s.FirstEpoch,
 		Recovery:       s.Recovery,
 		Token:          s.Token,
-		Disposable:     s.Disposable,
 		SlotGeneration: s.Opened.Generation,
 		SlotRecord:     s.Opened.Record,
 		StateVersion:   s.StateVersion,

@@ -31,7 +31,6 @@ var Sessions = table.Declare(&table.Table[Session]{
 		sessionsInUse,
 		sessionsByDue,
 		sessionsByExpiry,
-		idleSessions,
 		sessionsWithFailures,
 		sessionsByOldestPush,
 		sessionsByIdentity,
@@ -71,9 +70,6 @@ type Session struct {
 	Token          string // the name of the API token with which a back end opened the session
 	TTLUS          uint64
 	Shared         bool
-	// Disposable is set if a later Open by the same identity may end this session while it is idle, to stay within the
-	// identity's quota.
-	Disposable bool
 	// FirstEpoch is the epoch in which the session was opened. It distinguishes the session from others that have had
 	// its id.
 	FirstEpoch uint64
@@ -163,7 +159,6 @@ func (s *Session) code(c *table.Coder) {
 	table.Number(c, &s.Recovery)
 	table.Number(c, &s.StateVersion)
 	c.Bool(&s.Shared)
-	c.Bool(&s.Disposable)
 	c.Bool(&s.Closing)
 	c.Flags(&s.roused, &s.spansRestore, &s.IsNew)
 	table.List(c, &s.Windows, (*Window).code)

@@ -1,8 +1,6 @@
 package state
 
 import (
-	"iter"
-
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -120,39 +118,4 @@ func (r *Reader) QuotaAllowsListener(identity string, address []byte, ofIdentity
 // Quotas returns the quota per identity and the quota per address. Each is nil if unset.
 func (r *Reader) Quotas() (identity, address *wire.Quota) {
 	return r.cluster.GetIdentityQuota(), r.cluster.GetAddressQuota()
-}
-
-// FirstAttachUS is how many microseconds a new disposable session waits for its first client before it counts as idle,
-// and may be ended to keep its identity within the quota.
-const FirstAttachUS = 10_000_000
-
-// idleSessions indexes the sessions that may be ended to keep their identity within its quota: those with
-// Session.Disposable that are not in use. It omits shared sessions, sessions with items, and sessions without a TTL.
-// The order is by identity, and then by the log time since which the session is idle. That time lies in the future
-// while clients may still reconnect after a failover.
-var idleSessions = &table.Index[Session]{ID: 35, Key: func(k table.Key, s *Session) table.Key {
-	if !s.Disposable || !s.Expires() || s.ItemBytes() > 0 || s.Shared || s.Identity == "" {
-		return nil
-	}
-	since := TimeLeft(s.ExpiresUS, s.TTLUS)
-	if len(s.Windows) == 0 && s.AttachHigh == 0 { // a guest that has left has no window
-		since = SaturatingAdd(since, FirstAttachUS)
-	}
-	return k.Uint(xxhash.Sum64String(s.Identity)).Uint(since).Tail(s.ID)
-}}
-
-// IdleSessionsOf returns the idle sessions of an identity that may be ended to keep the identity within its quota (see
-// Session.Disposable), the longest idle first.
-func (r *Reader) IdleSessionsOf(identity string) iter.Seq[*Session] {
-	return func(yield func(*Session) bool) {
-		for key := range idleSessions.Scan(r, table.Range{Prefix: table.NewKey().Uint(xxhash.Sum64String(identity))}) {
-			since, id := key.CutUint()
-			if since > r.TimeUS() {
-				return
-			}
-			if s := r.Header(string(id)); s.Identity != identity || !yield(s) { // another identity may have the same hash
-				return
-			}
-		}
-	}
 }

@@ -40,7 +40,7 @@ func (l login) addrs() []string {
 
 // A client repeats requests as its documentation says. Its errors are refusals.
 type client interface {
-	// open opens a private session that is not disposable.
+	// open opens a private session.
 	open(ctx context.Context, id string) error
 	// session returns a handle. It need not contact a node.
 	// Without a secret it is a login, which opens its session on first use.

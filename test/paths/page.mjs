@@ -20,7 +20,7 @@ const operations = {
   dial: ({ client, nodes, credentials }) =>
     void clients.set(client, connect({ nodes, credentials: credentials || undefined, timeoutMs: 60_000 })),
   async open({ client, session, name }, signal) {
-    sessions.set(session, await clients.get(client).create({ id: name, disposable: false, signal }))
+    sessions.set(session, await clients.get(client).create({ id: name, signal }))
     await join(session)
   },
   resume: ({ client, session, ticket }) => void sessions.set(session, clients.get(client).resume(ticket)),

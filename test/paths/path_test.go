@@ -74,12 +74,6 @@ func (p *path) prepare(user string, o baton.OpenOptions) (id string) {
 	return o.ID
 }
 
-// prepareDisposable prepares a disposable session. Such a session has no type, so its handlers are in Go on every path.
-func (p *path) prepareDisposable(user, base string) (id string) {
-	p.Helper()
-	return p.prepare(user, baton.OpenOptions{ID: p.cluster.tag + p.name(base), Disposable: true})
-}
-
 // room prepares a shared session.
 func (p *path) room() (id string) {
 	p.Helper()

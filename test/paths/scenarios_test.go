@@ -79,16 +79,9 @@ var scenarios = []scenario{
 	{
 		"quota",
 		"P8 P9",
-		"A user is at the quota of sessions. Only a disposable session that nobody uses gives way; then opens and listeners are refused.",
+		"A user is at the quota of sessions. Further opens and listeners are refused, and the user's sessions go on.",
 		false,
 		quota,
-	},
-	{
-		"quota and calls",
-		"P8",
-		"A disposable session that was called a moment ago does not give way, also if its client has left.",
-		false,
-		quotaAndCalls,
 	},
 	{
 		"greedy caller",
@@ -262,17 +255,14 @@ func quota(p *path) {
 	p.limitSessions(3)
 	user := p.name("ada")
 	kept := p.prepare(user, baton.OpenOptions{ID: p.id("kept")})
-	watched := p.prepareDisposable(user, "watched")
-	abandoned := p.prepareDisposable(user, "abandoned")
+	watched := p.prepare(user, baton.OpenOptions{ID: p.id("watched")})
 	f := p.listen(p.join(user, watched))
 	rig.Must(p, until(p.ctx, "the listener is there", func() bool {
 		return slices.ContainsFunc(p.clients(watched, user), func(c admin.ClientInfo) bool { return c.IdleUS == 0 })
 	}))
 	ada := p.dial(user)
-	rig.Must(p, ada.open(p.ctx, p.id("fourth")))
-	p.checkRefused("an open beyond the quota", ada.open(p.ctx, p.id("fifth")), "quota_exceeded")
-	_, err := p.join(user, abandoned).query(p.ctx, "count", input{})
-	p.checkRefused("a query of the abandoned session", err, gone...)
+	rig.Must(p, ada.open(p.ctx, p.id("third")))
+	p.checkRefused("an open beyond the quota", ada.open(p.ctx, p.id("fourth")), "quota_exceeded")
 	p.add(p.join(user, kept), 1, input{})
 	writer := p.join(user, watched)
 	p.add(writer, 1, input{})
@@ -292,15 +282,6 @@ func quota(p *path) {
 		return err != nil || len(fourth.events)+len(fourth.ended) > 0
 	}))
 	fourth.expectEnd("quota_exceeded")
-}
-
-func quotaAndCalls(p *path) {
-	p.limitSessions(1)
-	user := p.name("ada")
-	tab := p.join(user, p.prepareDisposable(user, "tab"))
-	p.add(tab, 1, input{})
-	rig.Must(p, tab.leave(p.ctx))
-	p.checkRefused("an open beyond the quota", p.dial(user).open(p.ctx, p.id("next")), "quota_exceeded")
 }
 
 // flood sends calls at once, and returns their results. They are given up when the scenario ends.

@@ -149,9 +149,6 @@ func (x *exchange) admit() error {
 			Permission: x.who.permission,
 		},
 	)
-	if x.route.label != labelOpen && x.route.label != labelCreate && x.session != "" {
-		x.caller.Use()
-	}
 	return nil
 }
 

@@ -36,11 +36,10 @@ func (t *ttlOption) UnmarshalJSON(text []byte) error {
 // parseOpenOptions decodes the body of PUT /v1/sessions/ID.
 func parseOpenOptions(session string, body []byte) (backend.SessionOptions, error) {
 	var o struct {
-		TTL        ttlOption   `json:"ttl_s"`
-		Shared     bool        `json:"shared"`
-		Disposable bool        `json:"disposable"`
-		Identity   restriction `json:"identity"`
-		Secret     []byte      `json:"secret"`
+		TTL      ttlOption   `json:"ttl_s"`
+		Shared   bool        `json:"shared"`
+		Identity restriction `json:"identity"`
+		Secret   []byte      `json:"secret"`
 	}
 	err := decodeOptions(body, &o)
 	switch {
@@ -53,12 +52,11 @@ func parseOpenOptions(session string, body []byte) (backend.SessionOptions, erro
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "a secret is %d bytes in base64", wire.SecretBytes)
 	}
 	return backend.SessionOptions{
-		ID:         session,
-		Secret:     o.Secret,
-		TTL:        time.Duration(o.TTL),
-		Shared:     o.Shared,
-		Disposable: o.Disposable,
-		Identity:   string(o.Identity),
+		ID:       session,
+		Secret:   o.Secret,
+		TTL:      time.Duration(o.TTL),
+		Shared:   o.Shared,
+		Identity: string(o.Identity),
 	}, err
 }
 

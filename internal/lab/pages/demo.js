@@ -155,7 +155,7 @@ async function openSession() {
   } catch {
     /* there is none, or it is over, or of another cluster */
   }
-  const created = await client.create({ ttlSeconds: 600, disposable: true })
+  const created = await client.create({ ttlSeconds: 600 })
   await created.join()
   return created
 }
@@ -197,7 +197,7 @@ async function run() {
 
 $('more').onclick = async () => {
   $('more').disabled = true
-  const more = await Promise.all(Array.from({ length: 10 }, () => client.create({ ttlSeconds: 30, disposable: true })))
+  const more = await Promise.all(Array.from({ length: 10 }, () => client.create({ ttlSeconds: 30 })))
   for (const s of more)
     (async () => {
       for (;;) {

@@ -173,19 +173,6 @@ func TestRevocationCoversAnIssuerWhoseClockIsAhead(t *testing.T) {
 	}
 }
 
-func TestSessionIsNotUnusedWhileANodeIsSilent(t *testing.T) {
-	p := newParts(t)
-	c := NewCallers(
-		CallersConfig{Gate: p.gate, View: p.log.View, Subscribe: func(func(uint64, []store.Event)) {}, Roster: p.roster, Cells: p.cells},
-	)
-	c.RegisterPeerCalls(p.services)
-	_, err := c.FindUnused(t.Context(), []string{"s"})
-	wantCode(t, err, wire.Code_OK)
-	p.register("n2")
-	_, err = c.FindUnused(t.Context(), []string{"s"})
-	wantCode(t, err, wire.Code_RETRY)
-}
-
 // TestTokensAroundARevocation: tokens have whole seconds. Those from before a revocation stay refused, and those from
 // after its return are accepted, also if the issuer's clock is ahead and the user is connected.
 func TestTokensAroundARevocation(t *testing.T) {

@@ -83,7 +83,6 @@ func newGate() *Gate {
 
 func request(g *Gate, session string, grant *wire.Grant) {
 	c := g.Admit(Credentials{Port: HTTP, Grant: grant, Session: session})
-	c.Use()
 	c.Leave()
 }
 
@@ -91,15 +90,16 @@ func TestGateForgetsIdleCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, ahead := newGate(), time.Now().Add(time.Hour).UnixMicro()
 		request(g, "s", &wire.Grant{Identity: "eve", IssuedUs: ahead})
-		time.Sleep(usedFor)
-		if list, _ := g.List("s", ""); len(list) != 1 || list[0].Idle != usedFor || len(g.InUse([]string{"s", "other"})) != 1 {
-			t.Errorf("after a request the list is %v, and %v are in use", list, g.InUse([]string{"s", "other"}))
+		const idle = 30 * time.Second
+		time.Sleep(idle)
+		if list, _ := g.List("s", ""); len(list) != 1 || list[0].Idle != idle {
+			t.Errorf("after a request the list is %v", list)
 		}
 		for i := range 10_000 {
 			time.Sleep(100 * time.Millisecond)
 			request(g, fmt.Sprint(i), &wire.Grant{Identity: fmt.Sprint(i)})
 		}
-		if list, issuedUS := g.List("", "eve"); len(list) > 0 || issuedUS != ahead || len(g.InUse([]string{"s"})) > 0 {
+		if list, issuedUS := g.List("", "eve"); len(list) > 0 || issuedUS != ahead {
 			t.Errorf("much later the list is %v, and the newest credentials are from %d", list, issuedUS)
 		}
 		if len(g.accounts) > 1300 {

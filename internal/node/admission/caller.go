@@ -1,7 +1,5 @@
 package admission
 
-import "time"
-
 // Caller is one request, stream or connection of a caller. Only Await and Charge may run concurrently.
 type Caller struct {
 	Credentials
@@ -11,7 +9,6 @@ type Caller struct {
 	queries  bool     // the caller has a place in limiter.queries
 	held     []holding
 	listener *listener
-	nextUse  time.Duration // before which Use records nothing
 }
 
 // holding is a caller's part of a budget.
@@ -60,7 +57,6 @@ func (c *Caller) Leave() {
 	defer g.mu.Unlock()
 	if c.listener != nil {
 		g.listeners.remove(c)
-		g.used.add(c.Session, g.cfg.Clock.Now()) // the listener may be on its way to another node
 	}
 	delete(c.account.lasting, c)
 	c.account.callers--

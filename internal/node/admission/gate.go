@@ -1,13 +1,12 @@
 // Package admission applies the same rules to every caller of a node, whichever port it comes through (P9). A port
 // checks the credentials, and passes the result to [Gate.Admit]. Whatever the caller then uses is charged to the
 // returned [Caller]: work, memory, requests and listeners. The gate remembers who has used which session, so that
-// lists, revocations and quotas also cover the callers that do not attach.
+// lists and revocations also cover the callers that do not attach.
 package admission
 
 import (
 	"log/slog"
 	"maps"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,12 +58,11 @@ type Gate struct {
 	accounts  map[wire.CallerKey]*account
 	sweepAt   int // idle accounts are removed when there are this many
 	listeners listeners
-	used      recentSessions
 }
 
 // NewGate returns a Gate without callers.
 func NewGate(cfg Config) *Gate {
-	return &Gate{cfg: cfg, accounts: map[wire.CallerKey]*account{}, used: recentSessions{allUntil: math.MinInt64}}
+	return &Gate{cfg: cfg, accounts: map[wire.CallerKey]*account{}}
 }
 
 // Credentials describe a caller whose credentials a port has accepted. Either Token or Grant is set.
@@ -88,7 +86,7 @@ func (c *Credentials) Key() wire.CallerKey {
 
 // Admit returns the Caller for one request, stream or connection. The port must call Leave when that has ended.
 func (g *Gate) Admit(who Credentials) *Caller {
-	c, key, now := &Caller{Credentials: who, gate: g, nextUse: math.MinInt64}, who.Key(), g.cfg.Clock.Now()
+	c, key, now := &Caller{Credentials: who, gate: g}, who.Key(), g.cfg.Clock.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if c.account = g.accounts[key]; c.account == nil {

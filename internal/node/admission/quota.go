@@ -1,11 +1,8 @@
 package admission
 
 import (
-	"slices"
 	"sync"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -94,8 +91,8 @@ type listener struct {
 
 // listeners counts the listeners of a node. Gate.mu guards it.
 type listeners struct {
-	streams                          counts[listener]
-	bySession, byIdentity, byAddress counts[string]
+	streams               counts[listener]
+	byIdentity, byAddress counts[string]
 }
 
 // add returns the numbers of listeners of the caller's identity and address, including the caller.
@@ -114,7 +111,6 @@ func (ls *listeners) remove(c *Caller) {
 }
 
 func (ls *listeners) adjust(l *listener, n int) {
-	ls.bySession.add(l.session, n)
 	ls.byIdentity.add(l.identity, n)
 	ls.byAddress.add(l.address, n)
 }
@@ -133,70 +129,4 @@ func (c *counts[K]) add(key K, n int) int {
 		delete(*c, key)
 	}
 	return sum
-}
-
-// Use records that the caller has sent a request to its session.
-func (c *Caller) Use() {
-	g := c.gate
-	if now := g.cfg.Clock.Now(); now >= c.nextUse { // a client may send many
-		c.nextUse = now + time.Second
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.used.add(c.Session, now)
-	}
-}
-
-// RecordLostNode makes all sessions count as in use for a while, because another node has stopped, and with it its
-// knowledge of callers.
-func (g *Gate) RecordLostNode() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.used.allUntil = g.cfg.Clock.Now() + usedFor
-}
-
-// InUse returns those of some sessions that have a listener at this node, or have had a listener or a request within the
-// last half minute. The log knows of members.
-func (g *Gate) InUse(sessions []string) []string {
-	now := g.cfg.Clock.Now()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(sessions), func(id string) bool { return g.listeners.bySession[id] == 0 && !g.used.has(id, now) })
-}
-
-const (
-	// usedFor is the least time for which a session counts as in use after a request. The most is twice as long.
-	usedFor = 30 * time.Second
-	// usedMax bounds the sessions that a node records within that time. Beyond it, it forgets sooner.
-	usedMax = 1 << 19
-)
-
-// recentSessions holds the hashes of the sessions that were used in the current period, and in the one before.
-type recentSessions struct {
-	since           time.Duration
-	allUntil        time.Duration // all sessions count as used before that time
-	current, former map[uint64]struct{}
-}
-
-func (r *recentSessions) rotate(now time.Duration) {
-	switch age := now - r.since; {
-	case age >= 2*usedFor || r.current == nil:
-		r.since, r.current, r.former = now, map[uint64]struct{}{}, nil
-	case age >= usedFor:
-		r.since, r.current, r.former = r.since+usedFor, map[uint64]struct{}{}, r.current
-	case len(r.current) >= usedMax:
-		r.since, r.current, r.former = now, map[uint64]struct{}{}, r.current
-	}
-}
-
-func (r *recentSessions) add(session string, now time.Duration) {
-	r.rotate(now)
-	r.current[xxhash.Sum64String(session)] = struct{}{}
-}
-
-func (r *recentSessions) has(session string, now time.Duration) bool {
-	r.rotate(now)
-	hash := xxhash.Sum64String(session)
-	_, current := r.current[hash]
-	_, former := r.former[hash]
-	return current || former || now < r.allUntil
 }

@@ -246,7 +246,7 @@ func (c *collector) Session(s *state.Session, departed bool) bool {
 	}
 	c.current = &indexEntry{File: c.file, Pages: span{From: c.into.spool.size}}
 	c.current.RestoreRequest = admin.RestoreRequest{
-		ID: s.ID, Bytes: uint64(s.Bytes()), ItemBytes: uint64(s.ItemBytes()), TTLUS: s.TTLUS, Shared: s.Shared, Disposable: s.Disposable,
+		ID: s.ID, Bytes: uint64(s.Bytes()), ItemBytes: uint64(s.ItemBytes()), TTLUS: s.TTLUS, Shared: s.Shared,
 		Identity: s.Identity, Address: slices.Clone(s.Address), TokenName: s.Token, StateVersion: s.StateVersion,
 	}
 	if departed {

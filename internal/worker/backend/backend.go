@@ -153,13 +153,12 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 
 // SessionOptions describes a new session. It has the fields of server.SessionOptions.
 type SessionOptions struct {
-	ID         string
-	Type       string
-	Secret     []byte
-	TTL        time.Duration
-	Shared     bool
-	Disposable bool
-	Identity   string
+	ID       string
+	Type     string
+	Secret   []byte
+	TTL      time.Duration
+	Shared   bool
+	Identity string
 }
 
 // OpenSession opens a session, and returns its id and secret.
@@ -200,13 +199,12 @@ func (c *Caller) OpenSessionFor(
 		return "", nil, wire.ErrBadTTL
 	}
 	req := &wire.OpenReq{
-		Session:    o.ID,
-		Secret:     o.Secret,
-		Nonce:      nonce,
-		Instance:   nonce,
-		TtlUs:      uint64(o.TTL.Microseconds()),
-		Shared:     o.Shared,
-		Disposable: o.Disposable,
+		Session:  o.ID,
+		Secret:   o.Secret,
+		Nonce:    nonce,
+		Instance: nonce,
+		TtlUs:    uint64(o.TTL.Microseconds()),
+		Shared:   o.Shared,
 	}
 	if err := c.retry(ctx, o.ID, func(ctx context.Context) error {
 		defer func() { req.Again = true }()

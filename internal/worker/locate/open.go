@@ -65,9 +65,6 @@ func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bo
 		return &wire.Result{Code: wire.Code_REVOKED}, nil
 	}
 	res, err := r.proposeOpen(ctx, o, forwarded)
-	if idle := res.GetIdle(); len(idle) > 0 {
-		res, err = r.openInPlaceOf(ctx, o, idle, forwarded)
-	}
 	if version := res.GetRecordVersion(); version != 0 && r.cfg.Cells != nil {
 		r.cfg.Cells.AwaitAnnounced(ctx, version)
 	}
@@ -87,21 +84,6 @@ func (r *Router) isRevoked(o *wire.OpenSession) (revoked bool) {
 		}
 	})
 	return revoked
-}
-
-// openInPlaceOf retries an Open that the log has refused because the client's quota of sessions is used up. The refusal
-// has listed in idle the client's disposable sessions that seem unused. The log does not know of queries and listening
-// clients, so openInPlaceOf asks the nodes which of these sessions are really unused, and allows the new command to end
-// them.
-func (r *Router) openInPlaceOf(ctx context.Context, o *wire.OpenSession, idle []string, forwarded bool) (_ *wire.Result, err error) {
-	o = proto.CloneOf(o)
-	o.Checked, o.Unused = true, idle
-	if r.cfg.Unused != nil {
-		if o.Unused, err = r.cfg.Unused(ctx, idle); err != nil {
-			return nil, err
-		}
-	}
-	return r.proposeOpen(ctx, o, forwarded)
 }
 
 // proposeOpen chooses the first owner of a new session, and proposes the Open in this cell. The parameter forwarded is

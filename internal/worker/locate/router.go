@@ -34,7 +34,7 @@ type Leader interface {
 	WaitApplied(ctx context.Context, index uint64) error
 }
 
-// Config holds the dependencies of a Router. All fields are required, except Cells, CatchUp, Leader, Unused and Alive.
+// Config holds the dependencies of a Router. All fields are required, except Cells, CatchUp, Leader and Alive.
 type Config struct {
 	// Self returns this node's worker, with its current incarnation.
 	Self func() *wire.Owner
@@ -54,8 +54,6 @@ type Config struct {
 	Assign func(ctx context.Context, session string) (*wire.Location, error)
 	// Alive reports whether a node seems alive. The result known is false if there is no information about the node.
 	Alive func(id string) (alive, known bool)
-	// Unused returns the subset of the given sessions that no client is using at any node.
-	Unused func(ctx context.Context, sessions []string) ([]string, error)
 	// ApplyType, if set, adds to an Open what the type of its session decides, such as the TTL.
 	ApplyType func(*wire.OpenSession) error
 	Leader    Leader

@@ -194,7 +194,7 @@ func (r Request) openCommand(ttlUS uint64) *wire.OpenSession {
 	}
 	return &wire.OpenSession{
 		Session: r.Session, Nonce: nonce[:wire.IDBytes], SecretHash: hash[:], TtlUs: ttlUS, Shared: true, By: "login",
-		Identity: g.GetIdentity(), Address: g.GetAddress(), IssuedUs: g.GetIssuedUs(), Checked: true,
+		Identity: g.GetIdentity(), Address: g.GetAddress(), IssuedUs: g.GetIssuedUs(),
 	}
 }
 

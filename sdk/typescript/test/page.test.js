@@ -591,7 +591,7 @@ test('an open is repeated as the same open, and follows a redirect', async () =>
     a = await accept(OPEN)
   a.socket.drop()
   const b = await accept(OPEN)
-  assert.deepEqual([b.first[4], b.first[5], ...pick(b.first, 7, 9, 19)], [a.first[4], a.first[5], 6e7, 1, undefined])
+  assert.deepEqual([b.first[4], b.first[5], ...pick(b.first, 7, 9)], [a.first[4], a.first[5], 6e7, 1])
   b.end({ 3: { 1: node('c') } })
   const c = await accept(ATTACH)
   assert.deepEqual(pick(c.first, 8, 11, 12), [1, 1, 'id-c'])
@@ -604,9 +604,8 @@ test('a generated id is that of the protocol, and yields to the id that a node o
   const opening = connect({ nodes }).create(),
     a = await accept(OPEN),
     offer = bye('retry', { 520: 'other', 521: 'nonce' })
-  assert.deepEqual(pick(a.first, 3, 19), [
+  assert.deepEqual(pick(a.first, 3), [
     createHash('sha256').update('baton id').update(a.first[5]).digest('hex').slice(0, 32),
-    1,
   ])
   a.end(offer)
   const b = await accept(OPEN)

@@ -11,7 +11,7 @@ const [node, id] = process.argv.slice(1)
 const source = await (await fetch(`${node}/baton.js`)).text()
 const { connect, Keys } = await import(`data:text/javascript,${encodeURIComponent(source)}`)
 const client = connect({ nodes: [node] })
-const options = { disposable: false, ttlSeconds: 60 }
+const options = { ttlSeconds: 60 }
 const session = await client.create({ id, ...options })
 await session.join()
 for await (const _ of createInterface({ input: process.stdin })) console.log(await new Keys(session).incr('count'))

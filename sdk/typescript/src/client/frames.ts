@@ -15,7 +15,6 @@ const clientFrames = {
       ttlUs: 7,
       shared: 8,
       again: 9,
-      disposable: 19,
       credentials: 60,
       identityTag: 64,
       guest: 526,

@@ -89,11 +89,6 @@ export interface TicketOptions extends CreateOptions {
   id?: string
   /** How long a session without a type lives after its last use: 90 days at most, or 'never'. The default is an hour. */
   ttlSeconds?: number | 'never'
-  /**
-   * Lets a quota delete a session without a type while nobody uses it, to make room for another session of its user. By
-   * default, that holds for a session that a page creates without `shared` and `ttlSeconds`.
-   */
-  disposable?: boolean
 }
 
 /** What the handles of one client share. */
@@ -163,7 +158,7 @@ export class Session<T extends AnyType = AnyType> {
     type: string,
     options: CreateOptions,
   ): Promise<Session<T>> {
-    const refused = ['id', 'ttlSeconds', 'disposable', ...(token ? [] : ['shared', 'identity', 'secret'])]
+    const refused = ['id', 'ttlSeconds', ...(token ? [] : ['shared', 'identity', 'secret'])]
     const option = refused.find(name => name in options)
     if (option) throw new TypeError(`${token ? 'create' : "a user's create"} with a type has no option ${option}`)
     const route = {
@@ -414,12 +409,11 @@ export class Session<T extends AnyType = AnyType> {
   async #open(options: TicketOptions, nonce: Uint8Array): Promise<void> {
     refuseEmpty(options, 'identity')
     const { id, ttlSeconds, shared, identity, secret } = options
-    const { disposable = !this.#token && !shared && ttlSeconds === undefined } = options
     if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 0))
       throw new TypeError("ttlSeconds is a whole number, or 'never'")
     if (this.#token || secret || identity) {
       // only HTTP has these options
-      const body = encodeOpen({ ...options, disposable })
+      const body = encodeOpen(options)
       const { ticket } = decodeReply((await this.#send({ verb: 'PUT', path: '', body }, options, randomKey())).body)
       if (ticket) return this.#useTicket(ticket)
       const message = `the session ${this.id} exists: resume it with its ticket, or choose another id`
@@ -428,11 +422,7 @@ export class Session<T extends AnyType = AnyType> {
     const access = this.#newAccess({ id: this.#id, secret: randomBytes(32) })
     const ttlUs = ttlSeconds === 'never' ? ttlNeverUs : Math.min((ttlSeconds ?? 0) * 1e6, ttlNeverUs / 2)
     this.#page = this.#newPage(access)
-    await this.#page.open(this.#limit(options), {
-      nonce,
-      isNamed: id !== undefined,
-      fields: { ttlUs, shared, disposable },
-    })
+    await this.#page.open(this.#limit(options), { nonce, isNamed: id !== undefined, fields: { ttlUs, shared } })
     this.#id = access.id
     this.#ticket = writeTicket(access as Ticket)
   }
@@ -551,8 +541,8 @@ function handlerOperation(writes: boolean, method: string, input: unknown): Oper
 
 function encodeOpen(options: TicketOptions): Uint8Array {
   refuseEmpty(options, 'identity')
-  const { ttlSeconds, shared, identity, secret = toBase64(randomBytes(32)), disposable } = options
-  return encodeJSON({ ttl_s: ttlSeconds, shared, identity, secret, disposable: disposable || undefined })
+  const { ttlSeconds, shared, identity, secret = toBase64(randomBytes(32)) } = options
+  return encodeJSON({ ttl_s: ttlSeconds, shared, identity, secret })
 }
 
 const randomKey = () => toHex(randomBytes(16))
