@@ -113,7 +113,8 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	return &Client{c}, nil
 }
 
-// Open opens a session and attaches to it. Keep its ID and Secret to resume it.
+// Open opens a session and attaches to it. Keep its ID and Secret to resume it. With a JSON Web Token it fails with
+// NOT_AUTHORISED: use [Client.Create] or [Client.Join].
 func (c *Client) Open(ctx context.Context, o OpenOptions) (*Session, error) {
 	s, err := c.c.Open(ctx, client.OpenOptions(o))
 	if err != nil {

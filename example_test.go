@@ -14,14 +14,14 @@ func ExampleDial() {
 	client, err := baton.Dial(ctx, baton.ClientConfig{
 		Addrs:       []string{"node-1:7400", "node-2:7400", "node-3:7400"},
 		PKI:         "pki",
-		Credentials: baton.Token("a JSON Web Token"),
+		Credentials: baton.Token("an open token for the session visits"),
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer client.Close()
 
-	session, err := client.Open(ctx, baton.OpenOptions{})
+	session, err := client.Open(ctx, baton.OpenOptions{ID: "visits"})
 	if err != nil {
 		log.Fatal(err)
 	}

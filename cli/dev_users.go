@@ -28,12 +28,17 @@ func (s *startFlags) checkDevNames() error {
 }
 
 // acceptName is a server.Config.Authorize that takes a client's credentials for the name of its user, who has just logged in.
+// Like a JSON Web Token, a name opens a session only by a login.
 func acceptName(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 	switch {
 	case len(r.Credentials) > devNameBytesMax || !utf8.Valid(r.Credentials):
 		return handlers.Identity{}, errors.New("under baton dev, credentials are the name of a user, such as ada")
 	case len(r.Credentials) == 0:
 		return handlers.Identity{}, nil
+	case !r.Resume:
+		return handlers.Identity{}, errors.New(
+			"a user opens a session by a login, if the authorizeOpen of its type allows that, or with an open token",
+		)
 	case r.Previous != nil:
 		return handlers.Identity{Name: string(r.Credentials), IssuedAt: r.Previous.IssuedAt}, nil
 	}

@@ -48,7 +48,6 @@ type startFlags struct {
 	webOrigins, trustedProxies                  []string
 	redis                                       redisFlags
 	auth, authIssuer, authAudience              string
-	authSessions                                []string
 	authUserClaim                               string
 	firstValues                                 []string     // of --set
 	tuning                                      admin.Tuning // from firstValues
@@ -170,7 +169,7 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 		&s.auth,
 		"auth",
 		authTokens,
-		"which clients may open sessions: tokens (those with a token of baton token create --role open), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL",
+		"which clients are admitted: tokens (those with a token of baton token create --role open), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL",
 	)
 	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
 	f.StringVar(
@@ -184,12 +183,6 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 		"auth-user-claim",
 		"",
 		"the claim of a JSON Web Token that names the user (default sub); a change voids revocations",
-	)
-	f.StringSliceVar(
-		&s.authSessions,
-		"auth-sessions",
-		nil,
-		"ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside those in the token's\nclaim baton_sessions; '{generated}' allows the ids that client libraries generate",
 	)
 }
 
@@ -288,11 +281,11 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 	default:
 		errs = append(errs, fmt.Errorf("--profile %q: want local, lan or wan", s.profile))
 	}
-	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience+s.authUserClaim != "" || len(s.authSessions) > 0) {
+	if (s.auth == authTokens || s.auth == authAnyone) && s.authIssuer+s.authAudience+s.authUserClaim != "" {
 		errs = append(
 			errs,
 			fmt.Errorf(
-				"--auth-issuer, --auth-audience, --auth-user-claim and --auth-sessions are for JSON Web Tokens, not for --auth %s",
+				"--auth-issuer, --auth-audience and --auth-user-claim are for JSON Web Tokens, not for --auth %s",
 				s.auth,
 			),
 		)
@@ -402,7 +395,6 @@ func (s *startFlags) newAuthorizer(
 		Issuer:    s.authIssuer,
 		Audience:  s.authAudience,
 		UserClaim: s.authUserClaim,
-		Sessions:  s.authSessions,
 		Log:       log,
 	}.Authorize(
 		ctx,

@@ -7,6 +7,7 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -185,6 +186,11 @@ func startAccessCluster(t *testing.T) *accessCluster {
 			if len(r.Credentials) == 0 && r.Resume {
 				return handlers.Identity{}, nil
 			}
+			asResume := r
+			asResume.Resume = true
+			if id, err := checkJWT(ctx, asResume); err == nil && ownsID(id.Claims, r.Session) {
+				return id, nil
+			}
 			return checkJWT(ctx, r)
 		}
 		cfg.Mux.HandleInternal("internal", func(*handlers.Tx, []byte) ([]byte, error) { return nil, nil })
@@ -194,10 +200,19 @@ func startAccessCluster(t *testing.T) *accessCluster {
 	return a
 }
 
-func (a *accessCluster) jwt(user string) func(own string) string {
-	return func(own string) string {
-		text, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"sub": user, "baton_sessions": own, "exp": time.Now().Add(time.Hour).Unix()}).
-			SignedString(a.key)
+// ownsID is the application's own rule for opens: the claim own names the session, or is "*".
+func ownsID(claims []byte, session string) bool {
+	var c struct{ Own string }
+	return json.Unmarshal(claims, &c) == nil && (c.Own == session || c.Own == "*")
+}
+
+// jwt returns the credentials of a user whom the application's own rule lets open an id.
+func (a *accessCluster) jwt(user string) func(own string) string { return a.jwtWithClaim(user, "own") }
+
+func (a *accessCluster) jwtWithClaim(user, claim string) func(value string) string {
+	return func(value string) string {
+		claims := jwt.MapClaims{"sub": user, claim: value, "exp": time.Now().Add(time.Hour).Unix()}
+		text, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims).SignedString(a.key)
 		rig.Must(a.t, err)
 		return text
 	}
@@ -233,7 +248,7 @@ func (a *accessCluster) holders() map[string]holder {
 	return map[string]holder{
 		"nothing":          {},
 		"an open token":    {credentials: a.openToken("ada", "")},
-		"a JSON Web Token": {credentials: a.jwt("ada")},
+		"a JSON Web Token": {credentials: a.jwtWithClaim("ada", "baton_sessions")},
 		"the opener's credentials, and the listen secret":  {credentials: a.jwt("ada"), secret: listen},
 		"the opener's credentials, and the call secret":    {credentials: a.jwt("ada"), secret: call},
 		"the opener's credentials, and the whole secret":   {credentials: a.jwt("ada"), secret: whole},

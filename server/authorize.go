@@ -44,9 +44,6 @@ type AuthRequest struct {
 	// end relies on. It belongs to no session type, so no hook decides on it: a user
 	// whom you allow such ids can store data up to the quotas of an identity.
 	GeneratedID bool
-	// FeatureLevel is that of the node's cell; see [FeatureLevel]. It lets a stricter rule wait
-	// until an upgrade is final.
-	FeatureLevel uint32
 	// Now is the current time according to most nodes' clocks. Use it to check
 	// expiry.
 	Now time.Time
@@ -79,19 +76,18 @@ func adaptAuthorize(
 ) func(context.Context, access.AuthRequest) (access.Identity, error) {
 	return func(ctx context.Context, r access.AuthRequest) (access.Identity, error) {
 		id, err := authorize(ctx, AuthRequest{
-			Credentials:  r.Credentials,
-			Remote:       r.Remote,
-			Transport:    r.Transport,
-			Session:      r.Session,
-			Resume:       r.Resume,
-			Login:        r.Login,
-			Permission:   r.Permission,
-			Previous:     (*handlers.Identity)(r.Previous),
-			TTL:          r.TTL,
-			Shared:       r.Shared,
-			GeneratedID:  r.GeneratedID,
-			Now:          r.Now,
-			FeatureLevel: r.FeatureLevel,
+			Credentials: r.Credentials,
+			Remote:      r.Remote,
+			Transport:   r.Transport,
+			Session:     r.Session,
+			Resume:      r.Resume,
+			Login:       r.Login,
+			Permission:  r.Permission,
+			Previous:    (*handlers.Identity)(r.Previous),
+			TTL:         r.TTL,
+			Shared:      r.Shared,
+			GeneratedID: r.GeneratedID,
+			Now:         r.Now,
 		})
 		return access.Identity(id), err
 	}

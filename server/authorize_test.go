@@ -92,10 +92,10 @@ func TestStrangersOpenNothing(t *testing.T) {
 	if n := applied() - before; n >= attempts {
 		t.Errorf("%d refusals made %d log entries", 3*attempts, n)
 	}
-	if code := c.openByWebSocket(ctx, ""); code != wire.Code_NOT_AUTHORISED {
+	if code := c.openByWebSocket(ctx, "web", ""); code != wire.Code_NOT_AUTHORISED {
 		t.Errorf("a WebSocket without a token gets %v", code)
 	}
-	if code := c.openByWebSocket(ctx, "good"); code != wire.Code_OK {
+	if code := c.openByWebSocket(ctx, "web", "good"); code != wire.Code_OK {
 		t.Errorf("a WebSocket with a token gets %v", code)
 	}
 	_, err = c.clientWith("good", away).Resume(ctx, s.ID(), s.Secret())
@@ -103,11 +103,11 @@ func TestStrangersOpenNothing(t *testing.T) {
 }
 
 // openByWebSocket opens a session, and returns what the node says of that.
-func (c *testCluster) openByWebSocket(ctx context.Context, credentials string) wire.Code {
+func (c *testCluster) openByWebSocket(ctx context.Context, session, credentials string) wire.Code {
 	c.t.Helper()
 	return c.firstFrame(ctx, c.User[0], &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
 		Version:     wire.Version,
-		Session:     "web",
+		Session:     session,
 		Secret:      make([]byte, wire.SecretBytes),
 		Nonce:       make([]byte, wire.IDBytes),
 		Instance:    make([]byte, wire.IDBytes),

@@ -16,10 +16,9 @@ import (
 
 func TestOneUserCannotFillANewCluster(t *testing.T) {
 	t.Parallel()
-	key, authorize := newIssuer(t)
-	a := &accessCluster{ctx: rig.Context(t), key: key}
+	a := &accessCluster{ctx: rig.Context(t)}
 	a.testCluster = startSingleNode(t, func(_ int, cfg *server.Config) {
-		cfg.Authorize, cfg.DiskBudget, cfg.UserRate = authorize, 16<<20, -1
+		cfg.Authorize, cfg.DiskBudget, cfg.UserRate = byName, 16<<20, -1
 	})
 	fill := func(c *baton.Client, id string, shared bool) error {
 		s, err := c.Open(a.ctx, baton.OpenOptions{ID: id, Shared: shared, TTL: baton.TTLNever})
@@ -28,7 +27,7 @@ func TestOneUserCannotFillANewCluster(t *testing.T) {
 		}
 		return err
 	}
-	eve := a.clientWith(a.jwt("eve")("*"), a.User...)
+	eve := a.clientWith("eve", a.User...)
 	for _, shared := range []bool{false, true} {
 		var err error
 		for i := 0; err == nil; i++ {
@@ -36,7 +35,7 @@ func TestOneUserCannotFillANewCluster(t *testing.T) {
 		}
 		wantCode(t, err, wire.Code_QUOTA_EXCEEDED)
 	}
-	rig.Must(t, fill(a.clientWith(a.jwt("bob")("*"), a.User...), "bob", false))
+	rig.Must(t, fill(a.clientWith("bob", a.User...), "bob", false))
 
 	st, err := a.Admin().Status(a.ctx)
 	if err != nil || st.AdvisedQuota != (admin.Quota{}) {

@@ -26,7 +26,8 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// JWT configures which JSON Web Tokens let a client open sessions.
+// JWT configures which JSON Web Tokens name a user. Such a user opens a session only by a login, if the AuthorizeOpen of the
+// session's type allows that.
 type JWT struct {
 	// Keys is a PEM file with public keys or certificates, or the URL of a JSON Web Key Set.
 	// A file is read again when it changes. A set is fetched again after the max-age of its
@@ -39,14 +40,6 @@ type JWT struct {
 	// UserClaim is the claim that names the user: a string or an integer. The default is sub. Revocations, openers
 	// and the owners of sessions are stored by name, so they no longer apply to their users if it changes.
 	UserClaim string
-	// Sessions lists patterns of the ids that every user may open, for example
-	// "user-{sub}". {sub} stands for the user's name, and a final * for any
-	// text. The pattern [GeneratedIDs] matches the ids that client libraries generate.
-	// A token may name further patterns in its claim baton_sessions, a string or
-	// a list of strings. Beyond these a user opens a session only by a login, if the
-	// session's type allows that. Resuming a session requires its secret, but no
-	// matching pattern. Below feature level 3, every user may open generated ids.
-	Sessions []string
 	// Log receives errors from reading or fetching keys, and warnings. It may be nil.
 	Log *slog.Logger
 }
@@ -74,7 +67,6 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		options = append(options, jwt.WithAudience(j.Audience))
 	}
 	options = slices.Clip(options)
-	opens := &openRule{patterns: j.Sessions, log: j.Log}
 	return func(ctx context.Context, r server.AuthRequest) (handlers.Identity, error) {
 		if len(r.Credentials) == 0 {
 			return handlers.Identity{}, notAuthorised("log in first: a JSON Web Token is needed to open a session")
@@ -88,8 +80,12 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		if err != nil {
 			return handlers.Identity{}, err
 		}
-		if err := opens.check(r, user, claims.Sessions); err != nil {
-			return handlers.Identity{}, err
+		if !r.Resume {
+			return handlers.Identity{}, notAuthorised(
+				"a JSON Web Token does not let %q open the session %q: let the authorizeOpen of its type decide, by a login, or use an open token",
+				user,
+				r.Session,
+			)
 		}
 		id := handlers.Identity{Name: user, Claims: claims.text, Expires: claims.ExpiresAt.Add(clockSkew)}
 		if claims.IssuedAt != nil {
@@ -99,12 +95,10 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 	}, nil
 }
 
-// claims holds the registered claims of RFC 7519, and the session ids that the
-// token may open.
+// claims holds the registered claims of RFC 7519.
 type claims struct {
 	jwt.RegisteredClaims
-	Sessions jwt.ClaimStrings `json:"baton_sessions"`
-	text     json.RawMessage  // all claims, as the issuer has signed them
+	text json.RawMessage // all claims, as the issuer has signed them
 }
 
 // parse verifies the token of a request, and fills in c.

@@ -142,39 +142,25 @@ func withKeyFile(t *testing.T, j JWT, key *ecdsa.PrivateKey) func(context.Contex
 	return authorize
 }
 
-// TestSessionIDs: a user opens only ids that the configuration or the token names.
-func TestSessionIDs(t *testing.T) {
+// TestTokenOpensNoSession: whatever its claims say, a token only resumes a session, or logs in.
+func TestTokenOpensNoSession(t *testing.T) {
 	key := newKey(t)
-	authorize := withKeyFile(t, JWT{Sessions: []string{"user-{sub}", "doc:{sub}:*"}}, key)
-	for _, c := range []struct {
-		subject string
-		claim   any
-		id      string
-		want    bool
-	}{
-		{"ada", nil, "user-ada", true},
-		{"ada", nil, "user-bob", false},
-		{"ada", nil, "user-adam", false},
-		{"*", nil, "user-bob", false},
-		{"ada", nil, "doc:ada:1", true},
-		{"ada", nil, "lobby", false},
-		{"ada", "lobby", "lobby", true},
-		{"ada", []string{"lobby", "room-*"}, "room-7", true},
-		{"ada", []string{"lobby", "room-*"}, "lobby-2", false},
-	} {
-		text := token(
-			t,
-			key,
-			jwt.SigningMethodES256,
-			func(_ map[string]any, m jwt.MapClaims) { m["sub"], m["baton_sessions"] = c.subject, c.claim },
-		)
-		r := server.AuthRequest{Credentials: []byte(text), Session: c.id}
-		if _, err := authorize(t.Context(), r); (err == nil) != c.want {
-			t.Errorf("%q with the claim %v opens %q: %v", c.subject, c.claim, c.id, err)
-		}
-		r.Resume = true
-		if _, err := authorize(t.Context(), r); err != nil {
-			t.Errorf("%q resumes %q: %v", c.subject, c.id, err)
+	authorize := withKeyFile(t, JWT{}, key)
+	for _, claim := range []any{nil, "*", "lobby", "{generated}", []string{"lobby", "user-{sub}"}} {
+		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, m jwt.MapClaims) { m["baton_sessions"] = claim })
+		for _, r := range []server.AuthRequest{
+			{Session: "lobby"},
+			{Session: "user-ada"},
+			{Session: wire.GeneratedID([]byte("nonce")), GeneratedID: true},
+		} {
+			r.Credentials = []byte(text)
+			if _, err := authorize(t.Context(), r); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
+				t.Errorf("a token with the claim %v opens %q: %v", claim, r.Session, err)
+			}
+			r.Resume = true
+			if _, err := authorize(t.Context(), r); err != nil {
+				t.Errorf("a token with the claim %v resumes %q: %v", claim, r.Session, err)
+			}
 		}
 	}
 }
@@ -204,16 +190,16 @@ func TestReturningClient(t *testing.T) {
 	}
 }
 
-// TestUserClaim: the chosen claim names the user, also in patterns, and the identity has all claims.
+// TestUserClaim: the chosen claim names the user, and the identity has all claims.
 func TestUserClaim(t *testing.T) {
 	key := newKey(t)
-	authorize := withKeyFile(t, JWT{UserClaim: "https://example.com/uid", Sessions: []string{"user-{sub}"}}, key)
+	authorize := withKeyFile(t, JWT{UserClaim: "https://example.com/uid"}, key)
 	for value, want := range map[any]string{"bob": "bob", uint64(1<<63 + 1): "9223372036854775809", "": "", nil: "", true: "", 1.5: ""} {
 		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, c jwt.MapClaims) {
 			c["https://example.com/uid"] = value
 			c["roles"] = []string{"editor"}
 		})
-		id, err := authorize(t.Context(), server.AuthRequest{Credentials: []byte(text), Session: "user-" + want})
+		id, err := authorize(t.Context(), server.AuthRequest{Credentials: []byte(text), Resume: true})
 		if want == "" && wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
 			t.Errorf("the claim %v: %+v, %v", value, id, err)
 		}

@@ -43,7 +43,6 @@ type AuthRequest struct {
 	TTL               time.Duration
 	Shared            bool
 	GeneratedID       bool
-	FeatureLevel      uint32
 	Now               time.Time
 
 	// IdentityTag is the wire.IdentityTag that the client has got at its first admission, or empty. Config.Authorize does
@@ -295,7 +294,6 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 		}
 	}()
 	r.Now = a.cfg.Wall()
-	a.cfg.View(func(s *store.Reader) { r.FeatureLevel = s.FeatureLevel() })
 	id, err := a.cfg.Authorize(ctx, r)
 	typed, isTyped := errors.AsType[*wire.Error](err)
 	switch {

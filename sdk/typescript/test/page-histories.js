@@ -165,7 +165,6 @@ test('a client ends when its credentials name another user', { concurrency: true
     Object.entries({
       'at a renewal': ({ room }) => room.pushes().next(),
       'in a new handle': ({ client, id }) => client.session(id).call('say', 1),
-      'in an open': ({ client }) => client.create(),
       'in a create': ({ client }) => client.create('room'),
       'over HTTP': ({ client, id }) => client.session(id).call('say', 1, { idempotencyKey: 'k' }),
       'in a list': ({ client }) => client.list('room').next(),
@@ -189,6 +188,22 @@ test('a client ends when its credentials name another user', { concurrency: true
     ),
   ),
 )
+
+test('a client ends when an open token names another user', async t => {
+  let credentials = world.token('ada', 3600)
+  const client = connect({ nodes: world.nodes, timeoutMs: 60_000, credentials: () => credentials })
+  t.after(() => client.logOut())
+  const room = client.session('room:identity-open', open)
+  await room.join()
+  credentials = await world.backEnd.session('of-bob').openToken({ identity: 'bob' })
+  await assert.rejects(client.create({ id: 'of-bob' }), { code: 'logged_out' })
+  await assert.rejects(room.call('say', 2), { code: 'logged_out' })
+})
+
+test('a JSON Web Token creates no session with a ticket', async t => {
+  for (const options of [{}, { id: 'plain' }, { id: 'room:with-ticket' }, { id: 'over-http', identity: 'ada' }])
+    await assert.rejects(logIn(t, 'ada').create(options), { code: 'not_authorised' })
+})
 
 test('a cached viewer cannot reopen a deleted generated id, even with open', async t => {
   const { id } = await logIn(t, 'ada').create('room')

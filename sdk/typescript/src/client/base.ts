@@ -120,8 +120,8 @@ export abstract class BaseClient {
    */
   create<T extends AnyType = AnyType>(type: string, options?: CreateOptions): Promise<Session<T>>
   /**
-   * Creates a session with a `ticket`, which a user's handle uses instead of a login. A user needs an open token, or credentials that
-   * allow the id. It fails with `session_exists` if the id is in use.
+   * Creates a session with a `ticket`, which a user's handle uses instead of a login. A user needs an open token: a JSON Web
+   * Token is refused. It fails with `session_exists` if the id is in use.
    */
   create<T extends AnyType = AnyType>(options?: TicketOptions): Promise<Session<T>>
   create(type: string | TicketOptions = {}, options: CreateOptions = {}): Promise<Session> {
