@@ -12,8 +12,9 @@ export type State =
   /** The page has no call, query, `follow` or `pushes` that needs a connection. */
   | { is: 'idle' }
   /**
-   * `node` serves the session, after `pauseMs` in which none did. `planned` is set after a move that the page followed
-   * without a break. With `gap`, what a handler in Go keeps only in memory was lost.
+   * `node` serves the session. Before that, no node served it for `pauseMs` milliseconds. `planned` is true if the page
+   * has followed a move without losing its attachment. `gap` is true if state that a Go handler keeps only in memory
+   * was lost.
    */
   | { is: 'live'; node: string; planned: boolean; pauseMs: number; gap: boolean }
   /** No node serves the page at present. Requests wait until their timeout. `error` is the last failure. */
@@ -25,19 +26,25 @@ export type State =
 export interface Access {
   readonly connection: Connection
   id: string
-  /** A login has none. */
+  /** The secret from the session's ticket. Undefined if the user's credentials alone give access. */
   readonly secret?: Uint8Array
-  /** Whether a login may open its session. */
+  /** Whether a handle without a ticket may create the session if it does not exist. */
   readonly open?: boolean
-  /** A position in the session that a login has reached. From then on it reaches no other session of the id (P3). */
+  /**
+   * A push position from the first session that the handle reached. Nodes use the position to refuse the handle if a
+   * later session has the same id (invariant P3).
+   */
   known?: string
-  /** The secret that shows which attachments belong to one handle. */
+  /** A random secret that all attachments of one handle send, so that the session counts them as one tab. */
   readonly tab: Uint8Array
   readonly tokens: Tokens
   readonly starts: Starts
 }
 
-/** A session that is yet to be opened. Without `isNamed` a node may choose another id. */
+/**
+ * The parameters for creating a session. `isNamed` is true if the application chose the id. Otherwise a node may
+ * replace the id.
+ */
 export interface Opening {
   nonce: Uint8Array
   isNamed: boolean
@@ -46,17 +53,20 @@ export interface Opening {
 
 export interface AttachmentOptions {
   opening?: Opening
-  /** The first attempt waits for it. */
+  /** The first attempt to attach waits for this promise. */
   ready?: Promise<void>
-  /** See TokenUse. */
+  /** If true, a refusal for lack of permission does not make the attachment fetch a new token. See TokenUse. */
   trustsToken?: boolean
 }
 
-/** A node has so long to respond to a first frame, and up to four times as long when it is asked again. */
+/** How long the client waits for the response to an Open or Attach frame. Retries wait up to four times as long. */
 const responseMs = 2500
-/** The old owner's stream often ends before the new owner's has begun. */
+/**
+ * How long the client waits for the target of a move after the channel to the old owner has ended. That channel often
+ * ends before the new owner begins to serve.
+ */
 const pivotMs = 1000
-/** The nodes belong to another cluster if they all say so, for this long. */
+/** How long all nodes must respond with `wrong_cluster` before the attachment ends with that error. */
 const strangerMs = 3000
 
 const hopelessCodes = [
@@ -67,10 +77,10 @@ const hopelessCodes = [
   'frame_too_large',
   'wrong_version',
 ]
-/** The session, the connection or the user has no place for another client. */
+/** The error codes which say that the session, the connection or the user has reached its limit of clients. */
 export const noPlaceCodes = ['too_many', 'connection_full', 'quota_exceeded']
 
-/** A stream to the target of a move. */
+/** A channel to the target of a move, opened in advance while the old owner still serves the session. */
 interface Warm {
   channel: Channel
   pivot: Frame<'pivot'>
@@ -83,9 +93,9 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   state: State = { is: 'away' }
   onstate = (): void => {}
   hasBeenLive = false
-  /** The last Attached frame of this instance. */
+  /** The last Attached frame that this client instance has received. */
   protected attached: Frame<'attached'> | undefined
-  /** The highest that this instance has seen. */
+  /** The highest epoch of the session that this client instance has seen. */
   epoch = 0
   readonly #pause = new Pause()
   readonly #token: TokenUse
@@ -111,16 +121,22 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   }
 
   abstract isWaiting(): boolean
-  /** Returns the fields that say which kind of client this is. */
+  /** Returns the fields of the Attach frame that say which kind of client this is, such as a listener. */
   protected abstract role(): Fields<'attach'>
-  /** Is called when `outlet` has changed, or when an owner has attached the client and may lack its requests. */
+  /**
+   * Sends pending requests again. Called when the channel for requests (`outlet`) has changed, or when the client has
+   * attached to an owner that may not have received them.
+   */
   protected abstract resume(): void
   protected abstract receive(frame: Frame): void
   protected abstract acknowledge(channel: Channel): void
-  /** Is called when the cluster has lost the instance, and a new instance takes its place. */
+  /**
+   * Called when the session no longer knows this client instance, and the attachment starts over with a new instance
+   * id.
+   */
   protected abstract restart(error: BatonError): void
   protected abstract ended(error: unknown): void
-  /** Is called when an owner begins to serve on the channel `unfrozen`: after each Attached, and after Unfrozen. */
+  /** Called when an owner begins or continues to serve the session: after each Attached or Unfrozen frame. */
   protected served(): void {}
 
   /** The channel for requests, if there is one at present. */
@@ -164,7 +180,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     else if (channel === this.#serving) this.reattach()
   }
 
-  /** Leaves the serving channel, and attaches again after a delay. */
+  /** Closes the channel to the owner, and attaches again after a delay. */
   protected reattach(delayMs = 0): void {
     this.#serving?.close()
     this.#serving = undefined
@@ -177,7 +193,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     void this.#hunt(delayMs)
   }
 
-  /** Handles the errors that end the session or the instance, and reports whether `error` is one. */
+  /** Handles `error` if it ends the access to the session or ends this client instance. Reports whether it did so. */
   protected handleFinal(error: BatonError): boolean {
     if (error.code === 'revoked') this.access.tokens.forget()
     if (error.code === 'logged_out') this.access.tokens.login.endForOtherUser()
@@ -228,7 +244,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
         relayTo = last?.kind === 'redirect' ? last.owner.id : undefined
         if (relayTo) this.#opening = undefined // the session is open
         if (last?.kind === 'bye') this.#onRefusal(socket, last)
-        // A node sends the first `retry` after a crash when it has learned of the fence, so the next owner is at hand.
+        // After an owner's crash, a node sends the first `retry` only once that owner is fenced. The new owner is then
+        // about to serve, so the client retries without a delay.
         if (
           this.isEnded ||
           (relayTo && round < 4) ||
@@ -244,7 +261,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     this.#isHunting = false
   }
 
-  /** Reports whether the function for credentials has delivered. */
+  /** Gets the user's token, and reports whether that succeeded. Throws the error if a retry cannot help. */
   async #getToken(): Promise<boolean> {
     try {
       await this.#token.get(this.access.id, !this.access.secret)
@@ -256,7 +273,10 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     }
   }
 
-  /** Sends a first frame, and resolves when it has succeeded or failed: to the node's last frame, if there is one. */
+  /**
+   * Makes one attempt to attach, with an Open or Attach frame on a new channel. Resolves when the attempt has ended: to
+   * the node's refusal or redirect, if there is one.
+   */
   #try(socket: Socket, relayTo: string | undefined, timeoutMs: number): Promise<Frame | undefined> {
     const opening = this.#opening,
       { secret, open, known } = this.access
@@ -324,12 +344,16 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     }
   }
 
-  /** Reports whether a refusal ends the first attempt to attach. */
+  /** Reports whether a client that has not attached yet stops retrying after a refusal with this code. */
   #givesUpAt(code: string): boolean {
     return noPlaceCodes.includes(code) || (this.#opening !== undefined && code === 'budget_exceeded')
   }
 
-  /** A cluster that was restored from a backup has the first half of its id in common with the former cluster. */
+  /**
+   * Handles the error `wrong_cluster`. If the first half of the cluster id is unchanged, the cluster was restored from
+   * a backup, and the client attaches as a new instance. Otherwise the client tries the other nodes, and finally gives
+   * up.
+   */
   #onStranger(socket: Socket, error: BatonError, clusterId: Uint8Array): void {
     const { connection } = this.access
     if (clusterId.length > 0 && this.attached?.clusterId.subarray(0, 8).every((byte, i) => byte === clusterId[i])) {
@@ -351,7 +375,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     if (frame.identityTag && frame.identityTag !== login.identityTag) return this.end(login.ended!.error)
     const isWarm = channel === this.#warm?.channel
     if (frame.epoch < this.epoch) return isWarm ? this.#dropWarm() : this.#trying?.settle()
-    const hasRequests = isWarm && this.#frozenAt !== undefined // the target has kept what it got since the freeze
+    // The target of a move keeps the requests that it has received since the freeze.
+    const hasRequests = isWarm && this.#frozenAt !== undefined
     const pauseMs = now() - (this.#frozenAt ?? this.#lostAt ?? now())
     this.#serving?.close()
     this.#serving = channel
@@ -414,7 +439,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #onTargetFrame(warm: Warm, frame: Frame): void {
     if (frame.kind === 'warm') warm.accepted = true
     else if (frame.kind === 'response') this.receive(frame)
-    // The relay may have had a connection to the target's former process.
+    // Retry, because the relaying node may have used a stale connection from before the target restarted.
     else if (frame.kind === 'bye' && this.#serving && !warm.accepted && warm.tries < 3 && errorOf(frame).retryable)
       this.#warmUp(warm.pivot, warm.tries + 1)
     else this.#dropWarm()
@@ -424,6 +449,6 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     if (!this.#warm) return
     this.#warm.channel.close()
     this.#warm = undefined
-    this.#pause.wake() // of a hunt that waits for the target
+    this.#pause.wake() // the loop that reattaches may be waiting for the target
   }
 }

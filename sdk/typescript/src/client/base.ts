@@ -9,19 +9,29 @@ import { refuseEmpty } from './values.js'
 export interface ClientOptions {
   /** The time limit of a request, with all retries. The default is 15 seconds. */
   timeoutMs?: number
-  /** After this time without a response, a request over HTTP is also sent to the next node. It then doubles. The default is one second. */
+  /**
+   * How long an HTTP request waits for a response before it is also sent to the next node. The time doubles with each
+   * such attempt. The default is one second.
+   */
   attemptTimeoutMs?: number
 }
 
 /** Selects the sessions whose handlers have set a tag with `tx.setListing`. */
 export interface TagOptions {
-  /** The user ada may list only `user:ada`. A back end may list any tag. */
+  /**
+   * The tag to list. A user may list only their own tag, such as `user:ada` for the user ada. A back end may list any
+   * tag.
+   */
   tag: string
-  /** With a user's tag: only the sessions that this user has opened, or only those that others have. */
+  /**
+   * If `tag` is a user's tag, lists only the sessions that this user has opened, or only those that others have opened.
+   */
   openedBy?: 'user' | 'others'
 }
 
-/** A session in the list of a tag, with what its handler has given to `tx.setListing`. */
+/**
+ * One result of listing sessions by tag. `order` and `summary` are the values that a handler passed to `tx.setListing`.
+ */
 export interface ListedSession<Summary = any> {
   id: string
   order: number
@@ -61,19 +71,23 @@ export abstract class BaseClient {
   }
 
   /**
-   * Returns a handle of a session, without a request. `T` is `typeof` a result of `defineSession`.
+   * Returns a handle of a session, without sending a request. `T` is `typeof` a result of `defineSession`.
    *
-   * With `credentials` the handle is a login: the `authorize` of the session's type decides what it may do. With `open`, its first
-   * use opens a missing session if the type's `authorizeOpen` allows that; a back end's calls do so in any case. Once a login has
-   * reached a session, it never opens the id again, and never reaches a later session of that id. No handle opens an id from `create`.
+   * If the client has `credentials`, the `authorize` hook of the session's type decides what the user may do. With
+   * `open`, the handle's first use opens a missing session if the type's `authorizeOpen` allows that. For a back end,
+   * `open` applies to calls, and needs no `authorizeOpen`.
+   *
+   * Once a user's handle has reached a session, the handle never opens that id again, and never reaches a later session
+   * with the same id. No handle can open an id that `create` has generated.
    */
   session<T extends AnyType = AnyType>(id: string, { open = false } = {}): Session<T> {
     return new this.shared.Handle(this.shared, id, { token: this.#token, open })
   }
 
   /**
-   * Yields the sessions of one type that have a tag, the highest order first. It requests 100 at a time, and wakes no session.
-   * `after` continues behind a session of an earlier list. A session whose order changes meanwhile may be missed or repeated.
+   * Yields the sessions of one type that have a tag, the highest order first. It requests 100 at a time, and activates
+   * no session. To continue an earlier list, pass its last session as `after`. A session whose order changes meanwhile
+   * may be missed or repeated.
    */
   list<Summary = any>(
     type: string,
@@ -115,8 +129,9 @@ export abstract class BaseClient {
   }
 
   /**
-   * Creates a session of a type, and returns its handle. The id is generated, such as `doc:~3f9a…`, and nobody can open it again after
-   * the session has ended. A user gets a login, and needs the type's `authorizeOpen`. A back end also gets the session's `ticket`.
+   * Creates a session of a type, and returns its handle. The id is generated, such as `doc:~3f9a…`, and nobody can open
+   * it again after the session has ended. For a user, the type's `authorizeOpen` must allow the session, and the handle
+   * uses the user's credentials. A back end also gets the session's `ticket`.
    */
   create<T extends AnyType = AnyType>(type: string, options?: CreateOptions): Promise<Session<T>>
   /**

@@ -11,7 +11,7 @@ export const uint32 = (n: number): number[] => [n >>> 24, (n >>> 16) & 255, (n >
 export const readUint32 = (bytes: Uint8Array, at: number): number =>
   new DataView(bytes.buffer, bytes.byteOffset).getUint32(at)
 
-/** Returns undefined unless the bytes are UTF-8. */
+/** Decodes UTF-8. Returns undefined if the bytes are not valid UTF-8. */
 export function toText(bytes: Uint8Array): string | undefined {
   try {
     return decoder.decode(bytes)
@@ -30,7 +30,7 @@ export function join(parts: readonly ArrayLike<number>[]): Uint8Array<ArrayBuffe
   return all
 }
 
-/** Returns the SHA-256 of the protocol's prefix for a purpose, and the bytes. */
+/** Returns the SHA-256 hash of the text `baton <purpose>` followed by `bytes`. */
 export async function sha256(purpose: string, bytes: Uint8Array): Promise<Uint8Array> {
   return new Uint8Array(await crypto.subtle.digest('SHA-256', join([toBytes(`baton ${purpose}`), bytes])))
 }
@@ -41,7 +41,7 @@ export function varint(n: number): number[] {
   return [...bytes, n]
 }
 
-/** Reads varints and runs of bytes. It throws a RangeError beyond the end. */
+/** Reads varints and byte strings from a buffer. Reading past the end throws a RangeError. */
 export class Reader {
   #at = 0
   constructor(private readonly bytes: Uint8Array) {}
@@ -65,7 +65,7 @@ export class Reader {
   }
 }
 
-/** Splits a stream of bytes into units that each follow their length in four bytes. */
+/** Splits a stream of bytes into units, such as frames, each of which has a four-byte length prefix. */
 export class Splitter {
   #parts: Uint8Array[] = []
   #length = 0

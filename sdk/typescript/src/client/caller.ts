@@ -6,7 +6,7 @@ import type { Channel } from './socket.js'
 import { detachedEnd, type StreamLink } from './stream-link.js'
 import { after, backoff, jittered, type Limit, now, Pause, waitAtMost, watchLimit } from './time.js'
 
-/** So many requests are on their way at most: half of the replies that a session keeps for a client. */
+/** The maximum number of requests in flight. It is half the number of replies that a session stores for one client. */
 const inFlightMax = 32
 const detachMs = 2000
 
@@ -32,15 +32,20 @@ export interface Response {
 }
 
 interface Call extends Request {
-  /** `seq` is 0 until the call is numbered, and `attempt` until it is sent. */
+  /** The request's sequence number, or 0 until it has one. `attempt` counts how often the request was sent. */
   seq: number
   prev: number
   attempt: number
-  /** When the call began, unless it was sent at once. */
+  /**
+   * When the call began, as a value of `now()`. Still undefined during a first attempt that is sent without waiting.
+   */
   waitsSince?: number
-  /** The owner's deadline. It is a little earlier than the page's, so that its reason, such as no_app, arrives in time. */
+  /**
+   * The deadline that is sent to the owner. It is a little earlier than the page's own timeout, so that the owner's
+   * error, such as `no_app`, arrives first.
+   */
   dueAt: number
-  /** It waits for listeners that have begun before it. */
+  /** True while the call waits until the listeners that started before it are attached. */
   isHeld?: boolean
   refusals: number
   refusal?: BatonError
@@ -51,12 +56,16 @@ interface Call extends Request {
 }
 
 /**
- * Sends numbered requests, each of which takes effect once. Each acknowledges the replies that have arrived, so the
- * session can release them. A caller is a guest of its session or, if it only queries, a listener without pushes.
+ * An attachment that sends numbered requests, each of which takes effect once. Each request acknowledges the replies
+ * that have arrived, so that the session can delete them. A Caller makes the page a member of the session, unless it
+ * only sends queries. In that case it attaches as a listener that gets no pushes.
  */
 export class Caller extends Attachment {
   onsignals: ((frame: Frame<'signals'>) => void) | undefined
-  /** The streams that are not released yet. They belong to the tab, so they outlast the instance. */
+  /**
+   * The streams that the session has not released yet. They belong to the tab, so they continue if the client instance
+   * is replaced.
+   */
   readonly streams = new Set<StreamLink>()
   readonly #sent = new Map<number, Call>()
   readonly #outcomes = new Set<Promise<unknown>>()
@@ -70,7 +79,10 @@ export class Caller extends Attachment {
   #reportsPauseOn: Channel | undefined
   #stopRetry: (() => void) | undefined
 
-  /** A guest joins after the listeners that have begun, so they hear its `onJoin`. */
+  /**
+   * `listens` is true for a Caller that only sends queries. Any other Caller first waits until the client's listeners
+   * are attached, so that they receive what the `onJoin` hook sends.
+   */
   constructor(
     access: Access,
     private readonly listens: boolean,
@@ -79,7 +91,7 @@ export class Caller extends Attachment {
     super(access, { ...options, ready: listens ? undefined : access.starts.of(access.id) })
   }
 
-  /** Somebody waits for an outcome. */
+  /** Whether a request, or a call of `whenAttached`, is still pending. */
   get isBusy(): boolean {
     return this.#outcomes.size > 0
   }
@@ -235,7 +247,7 @@ export class Caller extends Attachment {
       outlet !== this.#reportsPauseOn && waitsSince !== undefined && Math.round((now() - waitsSince) * 1000)
     this.#reportsPauseOn = outlet
     const timeoutUs = Math.max(1, Math.round((call.dueAt - now()) * 1000))
-    // The log confirms queries, because a page's clock may stop, and with it a lease.
+    // Queries are confirmed through the Raft log. A page cannot rely on a lease, because its clock may stop.
     outlet.send('request', {
       seq,
       attempt: call.attempt,
@@ -256,7 +268,10 @@ export class Caller extends Attachment {
     this.#number()
   }
 
-  /** A write that has a number must still be settled, because later writes name it. */
+  /**
+   * Rejects a call with `error`. A write that already has a sequence number is also cancelled at the owner, because
+   * later writes name it as their predecessor.
+   */
   #giveUp(call: Call, error: unknown): void {
     call.isGivenUp = true
     call.reject(error)
@@ -270,7 +285,10 @@ export class Caller extends Attachment {
     }
   }
 
-  /** Another copy of a write that was sent several times may still take effect, so its refusal waits for the cancel (R2). */
+  /**
+   * Fails a call with the owner's last refusal. A write that was sent more than once is cancelled first, because
+   * another copy of it may still take effect (invariant R2).
+   */
   #refuse(call: Call): void {
     if (call.writes && call.attempt > 1) this.#cancel(call)
     else this.#giveUp(call, call.refusal)
@@ -328,13 +346,17 @@ export class Caller extends Attachment {
       this.#pausedUntil = now() + jittered(error.retryAfterMs)
       if (call.attempt > 1 || call.isCancelled) return this.#retry(call, error) // another copy may take effect
       if (call.seq !== this.#lastWrite) return this.#giveUp(call, error)
-      this.#lastWrite = call.prev // its only copy is gone, and no write names it, so it needs no cancel
+      // The only copy of this write was refused, and no later write depends on it, so no Cancel frame is needed.
+      this.#lastWrite = call.prev
     }
     call.reject(error)
     this.#settle(call)
   }
 
-  /** Handles a refusal that leaves the call's number unused. */
+  /**
+   * Handles a refusal that has not used up the call's sequence number: sends the call again later, or fails it if a
+   * retry cannot help.
+   */
   #retry(call: Call, error: BatonError): void {
     call.refusals++
     if (!call.isCancelled) {

@@ -3,23 +3,32 @@ import type { Frame } from './frames.js'
 import { hangUp, Socket } from './socket.js'
 import { after, jittered, now, Pause, roundDelayMs } from './time.js'
 
-/** A node that has not accepted the WebSocket after so long gets the next node as a rival. */
+/** How long the client waits for a node before it also dials the next one. */
 const headStartMs = 250
 const responseMsMin = 1000,
   firstDialMs = 2500
-/** A node that responds is left at most once in a period, which doubles while doubts go on. */
+/**
+ * The bounds of the minimum interval between two switches away from a node that still responds. The interval doubles
+ * while such switches recur; see `Connection.doubt`.
+ */
 const patienceMsMin = 1000,
   patienceMsMax = 30_000
-/** The list of nodes is requested again within so long. A node that is alone is asked sooner, because it has no substitute. */
+/**
+ * The longest time before the client requests the list of nodes again. A list with only one node is refreshed sooner,
+ * because the client then has no node to fail over to.
+ */
 const listAgeMs = 60_000,
   loneListAgeMs = 10_000
 
 export interface ConnectionUser {
-  /** No node has accepted a connection in a whole round. */
+  /** Called each time that the client has dialed all nodes, and none has accepted a connection. */
   unreachable(error: BatonError): void
 }
 
-/** Keeps one WebSocket to any node while it has users. That node relays to the owners of their sessions. */
+/**
+ * Keeps one WebSocket open, to any node, as long as an attachment uses it. That node relays frames to the owners of the
+ * sessions.
+ */
 export class Connection {
   readonly #users = new Set<ConnectionUser>()
   readonly #pause = new Pause()
@@ -61,20 +70,26 @@ export class Connection {
     this.#pause.wake()
   }
 
-  /** Resolves to the WebSocket, however long that takes, or to undefined once there are no users. */
+  /** Resolves to an open socket, without a time limit, or to undefined once no attachment uses the connection. */
   async socket(): Promise<Socket | undefined> {
     while (this.#users.size > 0 && (this.#dialing || !this.#socket)) await this.#startDial()
     return this.#socket
   }
 
-  /** Moves to another node, because this node stops. Its channels work until the next WebSocket is open. */
+  /**
+   * Switches to another node, for example because the socket's node is shutting down. The old socket keeps working
+   * until the new one is open.
+   */
   leave(socket: Socket): void {
     if (socket !== this.#socket) return
     this.#demote(socket.url)
     void this.#startDial()
   }
 
-  /** Like `leave`, for a node that may be unable to reach the others. One session in trouble cannot keep all others reconnecting. */
+  /**
+   * Switches to another node, because the socket's node may be cut off from the cluster. These switches are throttled,
+   * so that one unavailable session cannot make all others reconnect again and again.
+   */
   doubt(socket: Socket): void {
     const since = now() - this.#doubtedAt
     if (socket !== this.#socket || this.#dialing || since < this.#patienceMs) return
@@ -84,7 +99,8 @@ export class Connection {
     void this.#startDial()
   }
 
-  // The network may be another one now, where the WebSocket leads nowhere.
+  // Reconnects when the browser comes online. The device may have changed networks, which leaves the old WebSocket
+  // dead.
   readonly #onOnline = () => {
     this.#socket?.close()
     this.#stopRace()
@@ -103,7 +119,10 @@ export class Connection {
     }))
   }
 
-  /** The given addresses come first: they may be a proxy's, behind which the nodes are out of reach. */
+  /**
+   * Dials until a WebSocket opens. The configured addresses come before those learned from nodes, because the nodes may
+   * be reachable only through a configured proxy.
+   */
   async #dial(): Promise<void> {
     const WebSocketClass = globalThis.WebSocket ?? (await importWebSocket())
     for (let round = 0; this.#users.size > 0; round++) {
@@ -125,7 +144,9 @@ export class Connection {
     }
   }
 
-  /** Dials the nodes in turn, adopts the first WebSocket that opens, and reports whether there is one. */
+  /**
+   * Dials the nodes with staggered starts, and keeps the first WebSocket that opens. Reports whether any has opened.
+   */
   #race(WebSocketClass: typeof WebSocket, urls: string[], timeoutMs: number): Promise<boolean> {
     return new Promise(resolve => {
       const attempts = new Map<WebSocket, () => void>()
@@ -211,8 +232,9 @@ export class Connection {
   }
 
   /**
-   * Learns the other nodes from the node at `url`, unless a proxy seems to be in between: it has another port or a path,
-   * or it has a name and TLS where the nodes have IP addresses. Browsers would ask their users about a private network.
+   * Stores the addresses of the nodes from a Hello frame, unless `url` seems to belong to a proxy. The signs of a proxy
+   * are a path, a port other than the node's, or TLS with a host name while the nodes have IP addresses. Dialing the
+   * nodes behind a proxy could make the browser ask the user for access to a private network.
    */
   #learn(url: string, { self, nodes }: Frame<'hello'>): void {
     const { protocol, hostname, port, pathname } = new URL(url),
@@ -222,7 +244,7 @@ export class Connection {
     const listed = nodes
       .filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname)))
       .map(({ host, port }) => `${protocol}//${host.includes(':') ? `[${host}]` : host}:${port}`)
-    // A node that is alone, as after a restore, may soon be joined by the former nodes.
+    // Keep the known addresses if only one node is listed, as after a restore: the other nodes may soon rejoin.
     this.#direct = nodes.length > 1 ? listed : [...new Set([...listed, ...this.#direct])]
     this.#learned = shuffle(this.#direct.filter(url => !this.#given.includes(url)))
   }
@@ -233,7 +255,10 @@ function shuffle(list: readonly string[]): string[] {
   return list.flatMap(() => rest.splice(Math.random() * rest.length, 1))
 }
 
-/** Node.js has no WebSocket before version 22. The name is a variable, so that bundlers leave the package out. */
+/**
+ * Loads WebSocket from the package `ws`, for Node.js before version 22. The package's name is a variable, so that
+ * bundlers do not include it.
+ */
 async function importWebSocket(name = 'ws'): Promise<typeof WebSocket> {
   return (await import(/* webpackIgnore: true */ /* @vite-ignore */ name)).WebSocket
 }

@@ -7,7 +7,10 @@ export class BatonError extends Error {
   readonly appCode: string | undefined
   /** The HTTP status, or 0 if there was no HTTP response. */
   readonly status: number
-  /** A retry is safe, and may succeed. Pass `idempotencyKey` if it is set: the request may then have taken effect already. */
+  /**
+   * Whether a retry is safe and may succeed. If `idempotencyKey` is set, the request may have taken effect already, so
+   * pass that key with the retry.
+   */
   readonly retryable: boolean
   /** How long to wait before a retry, if the cluster has refused the request with `overloaded`. It is 0 otherwise. */
   readonly retryAfterMs: number
@@ -32,7 +35,8 @@ export function hasCode(error: unknown, ...codes: string[]): boolean {
   return error instanceof BatonError && codes.includes(error.code)
 }
 
-// The codes that reach clients, in runs of consecutive numbers. docs/protocol.json has all.
+// The names of the error codes that reach clients. Each key is the number of the first name in its string, and the
+// following names count up from there. docs/protocol.json lists all codes.
 const codes: Record<number, string> = {
   0: 'ok unknown_session session_exists session_closed session_expired bad_secret client_gone displaced not_attached open_too_late',
   20: 'not_owner no_owner owner_valid stale_epoch stale_incarnation frozen moved',
@@ -59,7 +63,7 @@ const names = new Map(
   Object.entries(codes).flatMap(([first, run]) => run.split(' ').map((name, i) => [Number(first) + i, name] as const)),
 )
 
-/** The session has ended for the client. */
+/** The error codes which say that the session, or the client's access to it, has ended. */
 export const endCodes = [
   'unknown_session',
   'session_closed',
@@ -69,13 +73,15 @@ export const endCodes = [
   'logged_out',
   'state_too_new',
 ]
-/** A node does not accept the token. */
+/** The error codes with which a node rejects a token. */
 export const tokenCodes = ['token_unknown', 'token_used', 'token_expired', 'token_wrong_session', 'not_authorised']
-/** A node or the application refuses the user. */
+/** The error codes with which a node or the application denies a user access. */
 export const refusalCodes = [...tokenCodes, 'permission_denied', 'application_error']
-/** The session no longer knows the client's instance, and so the outcome of its calls. */
+/**
+ * The error codes which say that the session has forgotten the client instance, and with it the outcomes of its calls.
+ */
 export const goneCodes = ['client_gone', 'displaced']
-/** A request needs another attachment. */
+/** The error codes after which the client must attach again before it retries the request. */
 export const elsewhereCodes = [
   'not_attached',
   'not_owner',
@@ -86,9 +92,9 @@ export const elsewhereCodes = [
   'unavailable',
   'shutting_down',
 ]
-/** A limit is reached, perhaps for long. */
+/** The error codes for a limit that may stay exceeded for a long time. The client retries these only a few times. */
 export const fullCodes = ['outbox_full', 'budget_exceeded', 'too_many']
-/** The same request may succeed later. */
+/** The error codes after which the same request may succeed later. */
 export const againCodes = [
   ...elsewhereCodes,
   ...fullCodes,

@@ -4,12 +4,21 @@ import type { Channel } from './socket.js'
 import { Pause } from './time.js'
 import { decodePush, type PushEvent } from './values.js'
 
-/** The owner sends 256 pushes beyond the last acknowledgement, so a slow reader falls behind in the history, not in memory. */
+/**
+ * How many pushes the application reads between two acknowledgements. The owner sends at most 256 unacknowledged
+ * pushes, so a slow reader's backlog stays in the session's history instead of the page's memory.
+ */
 const ackEvery = 64
-/** Each attachment begins with 256 more. Beyond this many, the unread pushes become a gap. */
+/**
+ * The maximum number of unread pushes in memory. At this limit they are replaced by a `gap` event. They can pile up
+ * because the owner sends up to 256 more after each reconnect.
+ */
 const unreadMax = 1024
 
-/** A position in the pushes. The beginning of any session has no life. */
+/**
+ * A position in a session's pushes. `life` distinguishes sessions that have had the same id, and changes when a session
+ * is recovered. It is undefined for position 0, the beginning of any session.
+ */
 interface Position {
   seq: number
   life?: string
@@ -22,13 +31,16 @@ function parsePosition(text: string | 0): Position {
   return { seq: Number(seq), life }
 }
 
-/** Reads the pushes of a session as a listener (P5). */
+/** An attachment that receives a session's pushes in order, without making the page a member (invariant P5). */
 export class Follower extends Attachment {
   readonly #news = new Pause()
-  /** An entry without a type stands for pushes that are private to others. */
+  /**
+   * The events that the application has not read yet. An entry without a type is a placeholder for pushes that are
+   * private to other clients.
+   */
   #unread: (PushEvent | { type?: undefined; id: string })[] = []
   #readSinceAck = 0
-  /** After the last event in #unread. It is undefined while the follower is to begin with the next push. */
+  /** The position after the last event received. A follower without a start position has none until it attaches. */
   #position: Position | undefined
 
   private constructor(
@@ -40,7 +52,10 @@ export class Follower extends Attachment {
     this.#position = position
   }
 
-  /** `started` is called when the follower has its position. */
+  /**
+   * Starts to read the pushes after the position `after`, or by default from the next push. `started` is called when
+   * the follower has attached.
+   */
   static start(access: Access, after: string | 0 | undefined, started: () => void): Follower {
     return new Follower(access, after === undefined ? undefined : parsePosition(after), started)
   }
@@ -64,7 +79,7 @@ export class Follower extends Attachment {
     }
   }
 
-  // A fresh listener would not get the history.
+  // `fresh` is false, because the owner sends no earlier pushes to a listener that sets it.
   protected role(): Fields<'attach'> {
     return { listen: true, fresh: false, pushAck: this.#position?.seq ?? Number.MAX_SAFE_INTEGER }
   }
@@ -76,11 +91,11 @@ export class Follower extends Attachment {
     const firstEpoch = (position: Position) => position.life!.split('-')[1]
     if ((from.life ??= last.life) === last.life) this.#skipTo(this.attached!.pushFirst)
     else if (firstEpoch(from) === firstEpoch(last)) {
-      // it was recovered, and the page may have any of its pushes already
+      // The session was recovered, and the page may have received any of its pushes already, so skip them all.
       this.#addGap(last, 0)
       this.acknowledge(this.outlet!)
     } else {
-      // another session has the id
+      // A new session has the same id, so read its pushes from the beginning.
       this.#addGap({ ...last, seq: 0 }, 0)
       this.reattach()
     }
@@ -124,7 +139,7 @@ export class Follower extends Attachment {
     this.#news.wake()
   }
 
-  protected restart(): void {} // the position's life shows whether pushes were lost
+  protected restart(): void {} // `resume` detects from the position whether pushes were lost
 
   protected ended(): void {
     this.#news.wake()

@@ -1,7 +1,10 @@
 // The frames of internal/wire/client.proto, as far as this client uses them.
 import { join, noBytes, Reader, toBytes, toText, varint } from './bytes.js'
 
-/** Each kind of frame has its field number in ClientFrame, and the numbers of its fields. */
+/**
+ * For each kind of frame that the client sends: its field number in the message ClientFrame, and the numbers of its own
+ * fields.
+ */
 const clientFrames = {
   hello: [1, { version: 1 }],
   open: [
@@ -95,7 +98,7 @@ export function encodeFrame<Kind extends ClientKind>(kind: Kind, fields: Fields<
   return join([varint(kindNumber * 8 + 2), varint(parts.reduce((n, part) => n + part.length, 0)), ...parts])
 }
 
-/** The fields of a message by their numbers. A missing field has its zero value. */
+/** A decoded protobuf message, whose fields are read by number. A missing field has its zero value. */
 class Message {
   readonly #values: Record<number, (number | Uint8Array)[]> = {}
 

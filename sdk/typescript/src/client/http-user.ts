@@ -7,9 +7,12 @@ import { after, type Limit, now, roundDelayMs, within } from './time.js'
 import { type Tokens, TokenUse } from './tokens.js'
 import type { PushEvent } from './values.js'
 
-/** A handle over HTTP. It follows the rules of an attachment: it renews tokens, waits for listeners that begin, and ends at a logout. */
+/**
+ * Sends the requests of one session handle over HTTP. Like an attachment, it renews tokens, delays requests until new
+ * listeners are attached, and stops at a logout.
+ */
 export class HTTPUser {
-  /** `bearer` is an API token or a ticket. A back end has no `access`. */
+  /** `bearer` is an API token or a ticket. `access` is undefined for a back end's handle. */
   constructor(
     private readonly shared: Shared,
     private readonly tokens: Tokens,
@@ -51,7 +54,8 @@ export class HTTPUser {
           if (hasCode(error, 'logged_out')) this.shared.login.endForOtherUser()
           const hasNoToken = hasCode(error, 'no_credentials', 'token_expired') && (error as BatonError).retryable
           if (hasNoToken) failure = error as BatonError
-          // A handler's AppError has the same code as that of `authorize`, and the handler must not run again.
+          // Do not retry `application_error` with a new token: the error may come from a handler instead of
+          // `authorize`, and a handler must not run twice.
           else if (hasCode(error, 'application_error') || !token.renews(error)) throw error
         }
         await wait(new Promise<void>(resolve => after(roundDelayMs(round), resolve)))
@@ -88,14 +92,20 @@ export class HTTPUser {
     }
   }
 
-  /** Notes that a node has admitted the request. It throws if that was as another user. */
+  /**
+   * Records that a node has accepted the token. Throws if the token belongs to another user than the client's earlier
+   * tokens did.
+   */
   #accept(token: TokenUse, headers: Headers): void {
     this.shared.login.noteAdmission(headers.get('baton-identity-tag'))
     this.shared.login.check()
     token.accept()
   }
 
-  /** Returns a use of the handle's tokens, and a signal that aborts with `given` and at a logout. */
+  /**
+   * Prepares one request. Returns its TokenUse, a signal that aborts when `given` aborts or the user logs out, and a
+   * function that releases both.
+   */
   #begin(given: AbortSignal | undefined): { token: TokenUse; signal: AbortSignal; end(): void } {
     const { login } = this.shared,
       token = new TokenUse(this.tokens),

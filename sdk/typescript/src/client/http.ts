@@ -10,12 +10,12 @@ export interface Answer {
   node: string
 }
 
-/** What an event stream needs from its handle. */
+/** The callbacks that a stream of server-sent events needs from its session handle. */
 export interface StreamOwner {
   headers(): Promise<Headers>
-  /** Is called when a node serves the stream, and the stream has its position. It gets the headers of the response. */
+  /** Called with the response's headers once a node serves the stream and has sent a push position. */
   started(headers: Headers): void
-  /** Reports whether new headers may help after an error. */
+  /** Reports whether a retry with a new token may succeed after this error. */
   renews(error: unknown): boolean
 }
 
@@ -56,12 +56,18 @@ export class HTTPTransport {
     if (node === this.node) this.#preferred = (this.#preferred + 1) % this.nodes.length
   }
 
-  /** A proxy that is starting may have no routes yet. Its 404 means a wrong URL only if no node has ever responded. */
+  /**
+   * Reports whether an error may be temporary. A 404 that is not from Baton counts as temporary if a node has responded
+   * before, because a proxy that is starting may have no routes yet.
+   */
   #mayPass(error: BatonError): boolean {
     return error.retryable || (this.#hasReachedNode && error.code === 'bad_response' && error.status === 404)
   }
 
-  /** Each node is tried at once. After that the delay grows from 20 to 500 ms, with jitter. */
+  /**
+   * Returns the delay before the next retry: 0 until every node has been tried, then growing from 20 to 500 ms, with
+   * jitter.
+   */
   retryDelayMs(failures: number): number {
     const beyond = failures + 1 - this.nodes.length
     return beyond < 0 ? 0 : jittered(Math.min(20 * 1.5 ** beyond, 500))
@@ -93,8 +99,9 @@ export class HTTPTransport {
     }
   }
 
-  // An attempt that times out stays open beside the next attempt. To abort it would cancel a handler that is
-  // merely slow, and the idempotency key lets only one attempt take effect.
+  // Sends a request, and retries it at other nodes until the time limit. An attempt that times out stays open beside
+  // the next one, because aborting it would cancel a handler that is merely slow. The idempotency key lets only one
+  // attempt take effect.
   send(
     path: string,
     request: { method: string; headers: Headers; body: Uint8Array | undefined },
@@ -145,7 +152,8 @@ export class HTTPTransport {
           this.avoid(node)
           attempt()
         }, attemptTimeoutMs)
-        // The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
+        // The node gets a slightly earlier deadline, so that its error, such as no_app, arrives before the client times
+        // out.
         const leftMs = deadline - performance.now()
         request.headers.set(
           'baton-timeout-ms',
@@ -208,7 +216,8 @@ async function readError(response: Response): Promise<BatonError> {
   } catch {
     /* The response is from a proxy. */
   }
-  // Traefik sends 500 for requests that reached no node. A retry is safe in any case, because each write has a key.
+  // Traefik sends 500 for requests that reached no node. A retry is safe in any case, because each write has an
+  // idempotency key.
   const retryable = status === 429 || status >= 500
   return new BatonError(
     retryable ? 'unavailable' : 'bad_response',

@@ -1,8 +1,9 @@
-// Handlers in Go and Python have integers that a number cannot hold.
+// Parses JSON without rounding integers. Handlers in Go and Python can send integers that are too large for a
+// JavaScript number.
 
 const stringOrNumber = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g
 
-/** Is JSON.parse, but an integer that JavaScript would write with other digits becomes a bigint. */
+/** Like JSON.parse, but returns a bigint for each integer whose digits would change if it were parsed as a number. */
 export function parseExactly(text: string): any {
   const value = JSON.parse(text)
   if (!/(^|[^\d."])\d{16}/.test(text)) return value
@@ -17,7 +18,7 @@ export function parseExactly(text: string): any {
       )
 }
 
-/** Returns a text by which results of `parseExactly` can be compared. */
+/** Serializes a result of `parseExactly`, bigints included, so that two results can be compared as strings. */
 export function fingerprint(value: unknown): string | undefined {
   return JSON.stringify(value, (_, part) => (typeof part === 'bigint' ? { bigint: String(part) } : part))
 }

@@ -5,8 +5,8 @@ import type { AnyType } from './types.js'
 import { encodeJSON, packFields, unpackValue } from './values.js'
 
 /**
- * The built-in keys of a session, which need no handler. In an app's session they need the permission `internal`, and never
- * reach the app's state. Values are JSON. The methods fail as `Session.call` does.
+ * A session's built-in key-value store, which needs no handler. In a session that an app serves, the methods need the
+ * permission `internal`, and cannot access the app's state. Values are JSON. The methods fail as `Session.call` does.
  */
 export class Keys<T extends AnyType = AnyType> {
   constructor(private readonly session: Session<T>) {}
@@ -32,7 +32,10 @@ export class Keys<T extends AnyType = AnyType> {
     return Session.run(this.session, { ...keyOperation('delete', key, [], 'DELETE'), decode: isTrue }, options)
   }
 
-  /** Adds an integer to a key, which starts at 0, and returns the sum. A sum that a number would round is a bigint. */
+  /**
+   * Adds an integer to a key, which starts at 0, and returns the sum. The sum is a bigint if a number cannot hold it
+   * exactly.
+   */
   async incr(key: string, by = 1, options: WriteOptions = {}): Promise<number> {
     if (Math.abs(by) > Number.MAX_SAFE_INTEGER)
       throw new TypeError(`${by} may have been rounded: add at most 2 ** 53 - 1 at a time`)

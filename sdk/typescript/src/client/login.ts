@@ -5,40 +5,46 @@ import { now } from './time.js'
 export type Credentials =
   string | null | ((session: string) => string | null | undefined | Promise<string | null | undefined>)
 
-/** A result of the function for credentials, and the id with which the function was called. */
+/** A result of the application's `credentials` function, and the session id that was passed to the function. */
 export interface Answer {
   value: unknown
   id: string
 }
 
-/** A call of the function that takes longer may never return, so the function is called again. */
+/**
+ * How long the client first waits for the `credentials` function. After that, it assumes that the call hangs, and calls
+ * the function again.
+ */
 export const answerMs = 5000
 
 /** The user of a client, from `connect` or `logIn` to `logOut`. Each handle belongs to one login. */
 export class Login {
-  /** Is set by `end`. */
+  /** The state that all handles report once the login has ended. Undefined until then. */
   ended: { is: 'ended'; error: BatonError } | undefined
-  /** Stands for the user since the first admission. Later attaches and requests repeat it, so that nodes admit no other user. */
+  /**
+   * An opaque name for the user, from the first node that accepted the user's token. Later attaches and requests send
+   * it, so that nodes refuse a token of another user.
+   */
   identityTag: string | undefined
   readonly #watchers = new Set<() => unknown>()
   readonly #asking = new Map<string, { answer: Promise<Answer>; until: number }>()
 
   constructor(readonly credentials: Credentials | undefined) {}
 
-  /** Throws after the end. */
+  /** Throws `logged_out` if the login has ended. */
   check(): void {
     if (this.ended) throw this.ended.error
   }
 
-  /** Calls `watcher` at the end, unless the returned function was called before. */
+  /** Calls `watcher` when the login ends. Returns a function that removes the watcher. */
   watch(watcher: () => unknown): () => void {
     this.#watchers.add(watcher)
     return () => void this.#watchers.delete(watcher)
   }
 
   /**
-   * Notes the tag with which a node has admitted the client, and ends the login if it is not the first tag. That happens if two
-   * first attempts have had the tokens of different users.
+   * Records the identity tag with which a node has accepted the client. Ends the login if the tag differs from the
+   * first one, which happens if two concurrent first requests carried the tokens of different users.
    */
   noteAdmission(tag: string | null): void {
     if (tag && tag !== (this.identityTag ??= tag)) this.endForOtherUser()
@@ -48,15 +54,17 @@ export class Login {
     void this.end('the credentials name another user than before')
   }
 
-  /** Calls the watchers at once, and resolves when their promises have. */
+  /**
+   * Ends the login, and calls the watchers synchronously. Resolves when the promises that they return have resolved.
+   */
   async end(why = 'the user has logged out'): Promise<void> {
     this.ended ??= { is: 'ended', error: new BatonError('logged_out', `${why}: get a new handle after logIn`) }
     await Promise.all([...this.#watchers].map(watcher => watcher()))
   }
 
   /**
-   * Calls the function for credentials. Handles that ask at the same time share one call if they have the same id, or if the
-   * function has no parameter and `needsOwn` is not set.
+   * Calls the `credentials` function for the session `id`. Concurrent requests for the same id share one call. So do
+   * requests for different ids, if the function has no parameter and `needsOwn` is false.
    */
   ask(id: string, needsOwn: boolean): Promise<Answer> {
     const getToken = this.credentials as Exclude<Credentials, string | null>

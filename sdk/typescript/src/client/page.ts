@@ -10,16 +10,19 @@ import { detachedEnd, type StreamLink } from './stream-link.js'
 import { after, type Limit, now } from './time.js'
 import type { PushEvent } from './values.js'
 
-/** After a refusal for lack of a place, requests go over HTTP for so long, and then the page tries again. */
+/**
+ * How long requests go over HTTP after an attachment was refused because of a limit on clients. Then the page tries to
+ * attach again.
+ */
 const noPlaceMs = 10_000
-/** A request or a signal keeps its attachment for so long. Then the page frees its place. */
+/** How long the page stays attached to the session after its last request or signal. */
 const idleMs = 10_000
-/** A page that was refused as a member tries again at most so often, and only for a reason. */
+/** The minimum delay before a page that was refused as a member tries to join again by itself. */
 const rejoinMs = 1000
 
 /** Whether the page is a member of its session. */
 export interface Membership {
-  /** It stays true while the page reconnects. */
+  /** Whether the page has joined the session. Stays true while the page reconnects. */
   isMember: boolean
   /** Why the page was refused, or is a member no longer: usually a BatonError. */
   error: Error | undefined
@@ -28,17 +31,20 @@ export interface Membership {
 export interface PageOwner {
   /** Is called when `state` or `membership` may have changed. */
   changed(state: State): void
-  /** A signal or a presence was refused. */
+  /** Called when a node has refused a signal or a presence value that the page sent. */
   refused(error: unknown): void
 }
 
-/** A guest calls, and makes the page a member. A reader only queries. */
+/**
+ * The purpose of a Caller. A `guest` sends calls, and makes the page a member of the session. A `reader` only sends
+ * queries.
+ */
 type Role = 'guest' | 'reader'
 
 /**
- * Holds what the page wants from one session: listeners, a presence and membership. The attachments beneath it hold none of that,
- * and come and go as it needs them. They begin at once, but end only in a later turn of the event loop, so a page that leaves
- * and returns at once changes nothing. Each `pushes` has an attachment of its own.
+ * Holds a page's listeners, presence and membership for one session, and starts and ends the attachments that they
+ * need. An attachment starts at once, but ends only in a later turn of the event loop, so leaving and immediately
+ * rejoining has no effect. Each loop over `pushes` has its own attachment.
  */
 export class Page {
   readonly #login: Login
@@ -47,22 +53,25 @@ export class Page {
     () => this.#callers.guest,
     () => this.access.starts.of(this.access.id) !== undefined,
   )
-  /** The reasons to be a member: each `join`, each stream, and each call that is under way. */
+  /** What keeps the page a member of the session: one entry for each active `join`, stream and call. */
   readonly #reasons = new Set<object>()
   #joins = 0
-  /** The streams that no guest has yet. */
+  /** The streams that were just created, and have not been passed to a Caller yet. */
   readonly #newStreams = new Set<StreamLink>()
   #detaches = 0
   readonly #usedUntil = { guest: 0, reader: 0 }
 
-  /** All that have not ended, also those that are leaving. */
+  /** All attachments that have not ended, including those that are leaving the session. */
   readonly #attachments = new Set<Attachment>()
   readonly #followers = new Set<Follower>()
   readonly #callers: { guest?: Caller; reader?: Caller } = {}
   readonly #leaving = new Set<Promise<void>>()
   #receiver: SignalReceiver | undefined
   #queryFollower: QueryFollower | undefined
-  /** When an attachment that has failed may be tried again. After a refusal that is never, until something revives it. */
+  /**
+   * The earliest time at which each kind of attachment may start again after a failure. Infinity after access was
+   * denied, until an event such as a `join` allows a retry.
+   */
   readonly #retryAt = { guest: 0, receiver: 0 }
   readonly #noPlaceAt = { guest: -Infinity, reader: -Infinity }
   #refusal: { error: unknown; at: number } | undefined
@@ -82,9 +91,13 @@ export class Page {
     return { isMember: this.#callers.guest?.hasBeenLive ?? false, error: this.#refusal?.error as Error | undefined }
   }
 
-  /** Resolves to undefined, and the request has had no effect, if there is no place for the page. */
+  /**
+   * Sends a request over the WebSocket. Resolves to undefined if a limit on clients keeps the page from attaching. The
+   * request has then had no effect.
+   */
   async request(request: Request): Promise<Response | undefined> {
-    const role = request.writes || (this.#callers.guest && this.#wantsGuest) ? 'guest' : 'reader' // a query follows the calls before it
+    // A query uses the same attachment as earlier calls, so that it runs after them.
+    const role = request.writes || (this.#callers.guest && this.#wantsGuest) ? 'guest' : 'reader'
     if (!this.#callers[role] && now() - this.#noPlaceAt[role] < noPlaceMs) return undefined
     const caller = this.#caller(role),
       detaches = this.#detaches
@@ -93,7 +106,8 @@ export class Page {
       return await caller.request(request)
     } catch (error) {
       if (caller.state.is !== 'ended' || caller.state.error !== error) throw error
-      if (role === 'guest' && !request.writes && hasCode(error, 'permission_denied')) return this.request(request) // it may still listen
+      // A user who may not call may still have the permission to query.
+      if (role === 'guest' && !request.writes && hasCode(error, 'permission_denied')) return this.request(request)
       if (!hasCode(error, ...noPlaceCodes)) throw error
       this.#noPlaceAt[role] = now()
       return undefined
@@ -106,8 +120,9 @@ export class Page {
   }
 
   /**
-   * Opens a stream with a call. That begins in a later turn of the event loop, so a stream that is closed at once sends nothing.
-   * The stream fails if there is no place for the page, because HTTP cannot carry it.
+   * Sends the call that opens a stream, in a later turn of the event loop, so that a stream that is closed at once
+   * sends nothing. The stream fails if a limit on clients keeps the page from attaching, because streams cannot fall
+   * back to HTTP.
    */
   openStream(stream: StreamLink, request: Request): void {
     let guest: Caller | undefined
@@ -127,7 +142,7 @@ export class Page {
     })
   }
 
-  /** Opens the page's session. The page does not become a member, and goes on as after a query. */
+  /** Creates the session. The page does not become a member, but stays attached for `idleMs`, as after a query. */
   async open(limit: Limit, opening: Opening): Promise<void> {
     const reader = this.#add((this.#callers.reader = new Caller(this.access, true, { opening })))
     try {
@@ -176,7 +191,10 @@ export class Page {
     await this.#leaveWhenSettled()
   }
 
-  /** Waits for all earlier requests, and then leaves the session, unless the page has a reason to stay by then. */
+  /**
+   * Waits for all earlier requests, and then leaves the session, unless a `join`, a stream or a new call still needs
+   * the membership.
+   */
   async #leaveWhenSettled(): Promise<void> {
     this.#detaches++
     this.#usedUntil.guest = this.#usedUntil.reader = 0
@@ -207,7 +225,7 @@ export class Page {
     this.#reconcileIn(0)
   }
 
-  /** Returns a function that removes the listener. */
+  /** Adds a listener for signals and presence. Returns a function that removes the listener. */
   listen(listener: Listener): () => void {
     this.#listeners.add(listener)
     if (this.#receiver) this.#listeners.emit('', this.#receiver.others, undefined, listener)
@@ -220,8 +238,8 @@ export class Page {
   }
 
   /**
-   * Yields the pushes, and calls `started` when a node serves them. If the connection has no place for them, it returns the
-   * position from which HTTP must go on.
+   * Yields the session's pushes, and calls `started` once attached. If a limit on clients keeps the page from
+   * attaching, returns the position from which the caller must continue over HTTP.
    */
   async *pushes(
     after: string | 0 | undefined,
@@ -238,7 +256,7 @@ export class Page {
       if (signal?.aborted) return undefined
       const state = this.#login.ended ?? follower.state
       if (state.is !== 'ended' || hasCode(state.error, 'session_closed')) return undefined
-      // An event stream would meet the same quota.
+      // Do not fall back to HTTP after `quota_exceeded`: the same quota applies there.
       if (hasCode(state.error, ...noPlaceCodes) && !hasCode(state.error, 'quota_exceeded'))
         return { after: follower.position }
       throw state.error
@@ -266,7 +284,9 @@ export class Page {
     this.#beginNow()
   }
 
-  /** Lets a guest that was refused try again soon, because the user's permission may have changed. */
+  /**
+   * Lets a page that was refused as a member try to join again soon, because the user's permission may have changed.
+   */
   #rejoin(): void {
     if (this.#refusal && this.#retryAt.guest === Infinity) this.#retryAt.guest = this.#refusal.at + rejoinMs
   }
@@ -287,7 +307,9 @@ export class Page {
     if (this.#wantsGuest && now() >= retryAt.guest) this.#caller('guest', retryAt.guest > 0)
   }
 
-  /** Ends the attachments that the page no longer needs, begins those that it lacks, and plans the next look. */
+  /**
+   * Ends the attachments that the page no longer needs, starts the missing ones, and sets the timer for its next run.
+   */
   #reconcile(): void {
     this.#stopTimer()
     if (this.#login.ended) return
@@ -349,7 +371,10 @@ export class Page {
     this.#report(state.is === 'ended' && !hasCode(state.error, ...noPlaceCodes) ? state : undefined)
   }
 
-  /** A node has admitted the user, so what was refused before gets another try. */
+  /**
+   * Called when an attachment has connected. A node has accepted the user, so attachments that were refused earlier may
+   * try again.
+   */
   #onLive(attachment: Attachment): void {
     if (attachment === this.#callers.guest) {
       this.#refusal = undefined
@@ -380,7 +405,7 @@ export class Page {
       this.#refuseGuest(error, retryAt)
     }
     if (isRevoked) {
-      // An attachment that is away would return with a new token.
+      // End the other attachments too. One that is reconnecting would otherwise regain access with a new token.
       for (const other of this.#attachments) other.end(error)
       this.#retryAt.guest = this.#retryAt.receiver = Infinity
       this.#refusal = { error, at: now() }
@@ -395,7 +420,7 @@ export class Page {
     if (hadUnsent && error && !this.#login.ended) this.owner.refused(error)
   }
 
-  /** Fails all that waits at once, and resolves when the members have said goodbye. */
+  /** Fails all pending requests and streams at once. Resolves when all attachments have left the session. */
   readonly #logOut = async (): Promise<void> => {
     const { error } = this.#login.ended!
     this.#stopTimer()
@@ -409,7 +434,10 @@ export class Page {
     )
   }
 
-  /** Reports the state of the attachment that matters most. One that is just beginning yields to one that is live. */
+  /**
+   * Reports the page's state to the handle. That is the state of the first attachment, in order of importance, that has
+   * ever connected, or else of the first one that exists. Without attachments it is `end`, if given.
+   */
   #report(end?: State): void {
     const { guest, reader } = this.#callers
     const all = [guest, ...this.#followers, this.#queryFollower, this.#receiver, reader].filter(

@@ -11,14 +11,17 @@ interface Query {
   id: number
   method: string
   payload: Uint8Array
-  /** The channel on which the query was last followed. */
+  /** The channel on which the query's Follow frame was last sent. */
   channel?: Channel
-  /** The last reply that has arrived. It replaces any that the loop has not read. */
+  /** The newest reply. It overwrites the previous one, even if the application has not read that yet. */
   latest?: FollowedReply
   news: Pause
 }
 
-/** Carries all followed queries of a handle. It is a listener without pushes, so it does not make the page a member. */
+/**
+ * The attachment for all queries that a handle follows with `Session.follow`. It receives no pushes, and does not make
+ * the page a member.
+ */
 export class QueryFollower extends Attachment {
   readonly #queries = new Map<number, Query>()
   #lastId = 0
@@ -74,7 +77,8 @@ export class QueryFollower extends Attachment {
     return { guest: true, listen: true }
   }
 
-  // A query lasts as long as its channel, also through a move that is aborted.
+  // Registers each query once on each channel. The owner keeps a query until the channel ends, even through an aborted
+  // move.
   protected served(): void {
     const channel = this.unfrozen
     if (!channel) return

@@ -57,35 +57,39 @@ export interface WriteOptions extends RequestOptions {
 }
 
 export interface JoinOptions extends RequestOptions {
-  /** The page leaves when it aborts, also after it has joined. */
+  /** Aborting this signal cancels the join, or leaves the session if the page has joined already. */
   signal?: AbortSignal
   /**
-   * With false, `join` resolves at once, and `membership` has the outcome. A page that was refused then tries again when its
-   * user's access may have changed.
+   * Whether `join` waits until the page has joined, which is the default. If false, `join` resolves at once, and
+   * `membership` later shows the outcome. A page that was refused then tries again when its user's access may have
+   * changed.
    */
   wait?: boolean
 }
 
 export interface FollowOptions {
-  /** Ends the loop without an error. */
+  /** Aborting this signal ends the loop over `follow` without an error. */
   signal?: AbortSignal
   /** Is called when the query's handler has failed. The loop goes on, and yields the next reply. The default is `console.warn`. */
   onError?(error: BatonError): void
 }
 
-/** The options of `create` with a type. A login has none of the last three. */
+/** The options of `create` with a session type. Only a back end may then set `shared`, `identity` and `secret`. */
 export interface CreateOptions extends RequestOptions {
-  /** Lets all users with the ticket in, not only the user to whom the session belongs. */
+  /** Gives access to every user who has the ticket, not only to the user to whom the session belongs. */
   shared?: boolean
   /** The user to whom the session belongs. Only for back ends. */
   identity?: string
-  /** 32 bytes in base64. The default is random. Repeating `create` with the same id and secret returns the session again. */
+  /**
+   * The secret of the session's ticket: 32 bytes in base64. The default is random. Repeating `create` with the same id
+   * and secret returns the session again.
+   */
   secret?: string
 }
 
 /** The options of `create` without a type. */
 export interface TicketOptions extends CreateOptions {
-  /** The default is a generated id without a type. */
+  /** The id of the new session. The default is a generated id without a type. */
   id?: string
   /** How long a session without a type lives after its last use: 90 days at most, or 'never'. The default is an hour. */
   ttlSeconds?: number | 'never'
@@ -98,7 +102,7 @@ export interface Shared {
   timeoutMs: number
   starts: Starts
   login: Login
-  /** The class of the handles. */
+  /** The class with which the client creates session handles: Session or a subclass. */
   Handle: typeof Session
 }
 
@@ -107,12 +111,14 @@ export interface Operation {
   writes: boolean
   method: string
   payload: Uint8Array
-  /** Decodes the reply of the method. The default is that of `route`. */
+  /**
+   * Decodes a reply that came over the WebSocket. By default, the reply is decoded like the HTTP response of `route`.
+   */
   decode?(reply: Uint8Array): any
   route: Route
 }
 
-/** With `isRaw`, the body and the reply are bytes rather than JSON. */
+/** A request to the HTTP API. If `isRaw` is set, the body and the reply are bytes rather than JSON. */
 interface Route {
   verb: string
   path: string
@@ -124,7 +130,7 @@ const methodBytesMax = 256,
   payloadBytesMax = 1008 << 10
 const ttlNeverUs = 7884e12
 
-/** A handle of one session. Its requests fail with a BatonError, or with the reason of their signal. */
+/** A handle of one session. Its requests fail with a BatonError, or with the reason of their AbortSignal. */
 export class Session<T extends AnyType = AnyType> {
   /** Is called when a node has refused a signal or a presence, such as with `unknown_method`. The default is `console.warn`. */
   onerror: ((error: BatonError) => void) | null = null
@@ -138,7 +144,10 @@ export class Session<T extends AnyType = AnyType> {
   #page: Page | undefined
   #state: State = { is: 'idle' }
 
-  /** With neither an API token nor a ticket, the handle is a login if the client has credentials. */
+  /**
+   * Without an API token or a ticket in `access`, the handle authenticates with the client's credentials, if there are
+   * any.
+   */
   constructor(shared: Shared, id: string, access: { token?: string; ticket?: string; open?: boolean }) {
     pathSegment(id)
     this.#shared = shared
@@ -173,7 +182,10 @@ export class Session<T extends AnyType = AnyType> {
     return session
   }
 
-  /** Creates a session that has a ticket. Its default id derives from a nonce, so no other user can rely on that id. */
+  /**
+   * Creates a session that has a ticket. The default id is derived from a random nonce, so other users cannot predict
+   * it.
+   */
   static async createWithTicket<T extends AnyType>(
     shared: Shared,
     token: string | undefined,
@@ -181,7 +193,7 @@ export class Session<T extends AnyType = AnyType> {
   ): Promise<Session<T>> {
     refuseEmpty(options, 'id')
     const nonce = randomBytes(16)
-    // Only secure pages have SHA-256.
+    // Browsers provide crypto.subtle only to pages with a secure origin.
     const id = options.id ?? toHex(crypto.subtle ? (await sha256('id', nonce)).subarray(0, 16) : nonce)
     const session = new shared.Handle<T>(shared, id, { token })
     await session.#open(options, nonce)
@@ -205,7 +217,9 @@ export class Session<T extends AnyType = AnyType> {
     return (await session.#run(operation, options)).value
   }
 
-  /** Posts to a route below a handle's session, and returns the reply and the URL of the node that has given it. */
+  /**
+   * Sends a POST to `path`, relative to the session's URL. Returns the reply, and the URL of the node that responded.
+   */
   static async post<T extends AnyType>(
     session: Session<T>,
     path: string,
@@ -216,21 +230,24 @@ export class Session<T extends AnyType = AnyType> {
     return { reply: decodeReply(answer.body), node: answer.node }
   }
 
-  /** Returns a handle for the routes that name no session. */
+  /** Returns a handle with an empty id, for HTTP requests that concern no single session. */
   static #ofCluster(shared: Shared, token: string | undefined): Session {
     const cluster = new Session(shared, '-', { token })
     cluster.#id = ''
     return cluster
   }
 
-  // Vue wraps untagged objects in proxies, which have no private fields.
+  // This tag keeps Vue from wrapping the object in a proxy, through which private fields cannot be accessed.
   get [Symbol.toStringTag](): string {
     return 'Session'
   }
   get id(): string {
     return this.#id
   }
-  /** The ticket from `create` or `resume`. It gives access to the session: see `narrow`. */
+  /**
+   * The ticket from `create` or `resume`, which gives its holder access to the session. `narrow` derives a ticket with
+   * fewer permissions.
+   */
   get ticket(): string | undefined {
     return this.#ticket
   }
@@ -256,12 +273,14 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Makes the page a member of the session, and resolves to a function that leaves. Without this, a page is a member while it
-   * has a stream, and for ten seconds after a call or a signal. Each `join` counts by itself, so several parts of a page can share
-   * a handle. Leaving waits for the outcome of all earlier requests, and never fails.
+   * Makes the page a member of the session, and resolves to a function that leaves. Without `join`, a page is a member
+   * while it has a stream, and for ten seconds after a call or a signal. The page stays a member until every `join` has
+   * been left, so several parts of a page can share a handle. Leaving waits for the outcome of all earlier requests,
+   * and never fails.
    *
-   * It needs a ticket or a login with the permission `call`. It fails with the AppError of the type's `onJoin`, and with `too_many`
-   * if 64 tabs are attached. After a refusal it also revives the handle's listeners.
+   * `join` needs a ticket or credentials with the permission `call`. It fails with the AppError of the type's `onJoin`,
+   * and with `too_many` if 64 tabs are attached. If the handle's listeners for signals and presence were refused
+   * earlier, `join` also makes them try again.
    */
   async join({ wait = true, ...options }: JoinOptions = {}): Promise<() => Promise<void>> {
     return this.#needPage().join(this.#limit(options), wait)
@@ -279,8 +298,9 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Runs a handler. It takes effect once, however often the request is retried. Input and reply are JSON. If the input
-   * is an ArrayBuffer or a view of one, it is sent as it is, and the reply is a Uint8Array. So is a reply that is not JSON.
+   * Runs a handler. The call takes effect once, however often the request is retried. Input and reply are JSON. If the
+   * input is an ArrayBuffer or a view of one, it is sent as it is, and the reply is a Uint8Array. A reply that is not
+   * JSON is also returned as a Uint8Array.
    */
   async call<Name extends keyof Calls<T> & string>(
     method: Name,
@@ -297,7 +317,10 @@ export class Session<T extends AnyType = AnyType> {
     return (await this.snapshot(method, ...args)).value
   }
 
-  /** Like `query`, and also returns the last push that the state includes. Continue with `pushes({ after: lastPush })`. */
+  /**
+   * Like `query`, but also returns the position of the last push that the reply reflects. Continue with
+   * `pushes({ after: lastPush })`.
+   */
   async snapshot<Name extends keyof Queries<T> & string>(
     method: Name,
     ...[input, options = {}]: Arguments<Queries<T>[Name], RequestOptions>
@@ -306,12 +329,13 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Yields the reply of a query, and then each reply that differs from the one before. The node runs the query again after
-   * the session has changed, at most every 50 ms. The loop reconnects without a time limit, and never goes back to an older
-   * reply. A slow loop skips replies, and gets the latest. The page does not become a member.
+   * Yields the reply of a query, and then each reply that differs from the one before. The node runs the query again
+   * after the session has changed, at most every 50 ms. The loop reconnects without a time limit, and never goes back
+   * to an older reply. A slow loop skips replies, and gets the latest. The page does not become a member.
    *
-   * It throws a BatonError when the session or the access ends, with `unknown_method` or `not_read_only` for another name than
-   * a query's, and with `too_many` if the handle follows 64 queries already. It needs a handle with a ticket or credentials.
+   * The loop throws a BatonError when the session or the access ends. It throws `unknown_method` or `not_read_only` if
+   * `method` is not a query, and `too_many` if the handle follows 64 queries already. The handle needs a ticket or
+   * credentials.
    */
   async *follow<Name extends keyof Queries<T> & string>(
     method: Name,
@@ -321,7 +345,7 @@ export class Session<T extends AnyType = AnyType> {
     const { payload, route } = handlerOperation(false, method, input)
     const decode = route.isRaw ? copyBytes : decodeReply
     for await (const reply of this.#needPage().follow(this.#pageRequest(false, method, payload, {}), signal)) {
-      // Each generator takes some microtasks to pass the reply on.
+      // Check again: an abort or a logout may have happened while the inner generators passed the reply on.
       if (signal?.aborted) return
       this.#shared.login.check()
       if (reply.code === 0) yield decode(reply.payload)
@@ -330,11 +354,12 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Yields the pushes after a position, each once and in order. `after` is an event's `id`, a snapshot's `lastPush`,
-   * or 0 for the session's beginning. The default is the start of the iteration: the client's later requests to the session wait
-   * until the loop listens.
-   * It reconnects at any node, without a time limit. It ends when the session is closed or the
-   * signal aborts, and throws a BatonError if the session expires or the access ends.
+   * Yields the pushes after a position, each once and in order. `after` is an event's `id`, a snapshot's `lastPush`, or
+   * 0 for the session's beginning. By default, the loop yields the pushes from the moment it starts. The client's later
+   * requests to the session then wait until the loop is connected, so that it gets their pushes.
+   *
+   * The loop reconnects at any node, without a time limit. It ends when the session is closed or the signal aborts, and
+   * throws a BatonError if the session expires or the access ends.
    */
   async *pushes({ after, signal }: { after?: string | 0; signal?: AbortSignal } = {}): AsyncGenerator<
     EventOf<T>,
@@ -365,8 +390,8 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Is like `stream`, but returns an object that libraries can use as a WebSocket. It stays `OPEN` while the page
-   * reconnects, and keeps what is sent meanwhile. A message of JSON arrives as its text.
+   * Like `stream`, but returns an object that libraries can use as a WebSocket. The object stays `OPEN` while the page
+   * reconnects, and buffers the messages that are sent meanwhile. A JSON message from the session arrives as a string.
    */
   webSocket<Name extends keyof Streams<T> & string>(
     name: Name,
@@ -376,9 +401,9 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Sends a signal of up to 4 KiB to its handler or, if it is relayed, to the other clients. It is not durable: it arrives once or
-   * never, and under load a newer signal of this name replaces it. The page becomes a member, as with a call. It throws only for
-   * invalid arguments: a node's refusal goes to `onerror`.
+   * Sends a signal of up to 4 KiB to its handler or, if it is relayed, to the other clients. A signal is not durable:
+   * it arrives once or never, and under load a newer signal of this name replaces it. The page becomes a member, as
+   * with a call. The method throws only for invalid arguments: a node's refusal goes to `onerror`.
    */
   sendSignal<Name extends keyof Signals<T> & string>(name: Name, value?: Signals<T>[Name]): void {
     this.#needPage().sendSignal(pathSegment(name), encodeJSON(value))
@@ -393,15 +418,19 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Shows a value of up to 4 KiB to the other clients while the page is a member, until the page passes undefined. It does not
-   * `join`. The page restores the value whenever it has reconnected. Otherwise it is like `sendSignal`.
+   * Shows a value of up to 4 KiB to the other clients while the page is a member. Pass undefined to remove the value.
+   * Setting a presence does not join the session. The page sends the value again after each reconnect. Errors are
+   * reported as for `sendSignal`.
    */
   setPresence(value: PresenceOf<T> | undefined): void {
     if (value === undefined) this.#page?.clearPresence()
     else this.#needPage().sendSignal('', encodeJSON(value))
   }
 
-  /** Calls `listener` with the presence of all other tabs, soon and after each change, until the returned function is called. */
+  /**
+   * Calls `listener` with the presence of all other tabs, once it is known and after each change, until the returned
+   * function is called.
+   */
   onPresence(listener: (others: readonly Presence<PresenceOf<T>>[]) => void): () => void {
     return this.onSignal('' as any, listener as any)
   }
@@ -441,7 +470,7 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   #pageRequest(writes: boolean, method: string, payload: Uint8Array, options: RequestOptions): Request {
-    // The node would end the channel at such a request, each time that it is sent.
+    // Refuse an oversized request here. The node would close the channel, and again at each retry.
     if (toBytes(method).length > methodBytesMax)
       throw new BatonError('bad_request', `a method has at most ${methodBytesMax} bytes`)
     if (payload.length > payloadBytesMax + 4096)
@@ -547,7 +576,8 @@ function encodeOpen(options: TicketOptions): Uint8Array {
 
 const randomKey = () => toHex(randomBytes(16))
 
-// fetch resolves the segments "." and "..", also if they are escaped, and would request another resource.
+// Escapes an id, a method or a key for a URL path. It refuses "." and "..", because fetch resolves these segments even
+// if they are escaped, and would request another resource.
 export function pathSegment(text: string): string {
   if (typeof text !== 'string' || /^\.{0,2}$/.test(text))
     throw new TypeError(`invalid id, method or key ${JSON.stringify(text)}`)

@@ -6,28 +6,43 @@ import type { Listeners } from './listeners.js'
 import { after } from './time.js'
 import { decodeReply } from './values.js'
 
-/** The tab that has sent a signal, as the node has authenticated it. `id` is that of its member. */
+/**
+ * The tab that has sent a signal, as authenticated by the node. `id` is the id of the session member to which the tab
+ * belongs.
+ */
 export interface Sender {
   readonly id: string
   readonly identity: string
   readonly tab: string
 }
 
-/** The latest value of another tab. */
+/** The value that another tab has last passed to `setPresence`. */
 export interface Presence<Value = any> extends Sender {
   readonly value: Value
 }
 
-/** Gets each signal or, with an empty name, the presence of all other tabs after each change. */
+/**
+ * A callback for signals and presence. If `name` is empty, the presence has changed, and `value` lists that of all
+ * other tabs.
+ */
 export type Listener = (name: string, value: any, from?: Sender) => void
 
-/** Receives signals and presence as a listener, on a channel of its own. So they wait for no reply and no push. */
+/**
+ * An attachment that receives signals and presence. It has its own channel, so that signals never queue behind replies
+ * or pushes.
+ */
 export class SignalReceiver extends Attachment {
   readonly #others = new Map<string, Presence>()
-  /** Releases the calls that wait for this listener. A node confirms with a first frame that it sends signals. */
+  /**
+   * Releases the calls that wait for this receiver to start. Called when the first Signals frame arrives, or the
+   * receiver ends.
+   */
   readonly #started: () => void
 
-  /** `knownEpoch` returns the highest epoch that the handle has seen elsewhere. */
+  /**
+   * `knownEpoch` returns the epoch that the handle's attachment for calls has seen. Signals from an older epoch are
+   * dropped.
+   */
   constructor(
     access: Access,
     private readonly listeners: Listeners,
@@ -79,18 +94,26 @@ export class SignalReceiver extends Attachment {
   }
 }
 
-/** So many signals leave in a period. Of the others, and of those that find no owner, the newest of each name waits. */
+/**
+ * At most `perPeriod` signals are sent in `periodMs`. Above that rate, or while no owner is reachable, only the newest
+ * signal of each name is kept for later.
+ */
 const periodMs = 20,
   perPeriod = 16
 
-/** Sends each signal once or never, over the attachment of a member. A presence is a signal with an empty name. */
+/**
+ * Sends each signal at most once, over the attachment that makes the page a member. A presence value is sent as a
+ * signal with an empty name.
+ */
 export class SignalSender {
   readonly #unsent = new Map<string, Uint8Array>()
   #presence: Uint8Array | undefined
   #left = perPeriod
   #isTiming = false
 
-  /** `member` returns the page's present attachment as a member. While `isHeld`, nothing leaves. */
+  /**
+   * `member` returns the attachment that makes the page a member, if any. Nothing is sent while `isHeld` returns true.
+   */
   constructor(
     private readonly member: () => Attachment | undefined,
     private readonly isHeld: () => boolean,
@@ -103,19 +126,21 @@ export class SignalSender {
     this.flush()
   }
 
-  /** The others learn of it at the next flush, unless there is a new presence by then. */
+  /**
+   * Removes the page's presence. The next `flush` tells the other clients, unless a new presence is set before that.
+   */
   clearPresence(): void {
     if (this.#presence) this.#unsent.set('', noBytes)
     this.#presence = undefined
   }
 
-  /** Tells a new attachment what the former knew. */
+  /** Sends the page's presence again, after the page has attached or reconnected. */
   restorePresence(): void {
     if (this.#presence) this.#unsent.set('', this.#presence)
     this.flush()
   }
 
-  /** Reports whether there was anything to drop. */
+  /** Drops the signals that have not been sent, and reports whether there were any. */
   dropUnsent(): boolean {
     const hadUnsent = this.#unsent.size > 0
     this.#unsent.clear()

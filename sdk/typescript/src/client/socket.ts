@@ -1,4 +1,4 @@
-// One WebSocket, whose channels are streams of frames. docs/reference/protocol.md describes its records.
+// Multiplexes channels, each a stream of frames, over one WebSocket. docs/reference/protocol.md describes the format.
 import { join, noBytes, readUint32, Splitter, uint32 } from './bytes.js'
 import { type ClientKind, decodeFrame, encodeFrame, type Fields, type Frame } from './frames.js'
 import { after, now } from './time.js'
@@ -12,18 +12,23 @@ const sendWindow = 64 << 10,
   receiveWindow = 256 << 10
 
 const checkEveryMs = 250
-// The node is pinged after so long a silence. It sends a heartbeat on each channel every four seconds.
+// How long a node may be silent before the client pings it: while a response is expected, and otherwise. A node sends a
+// heartbeat on each channel every four seconds.
 const waitingSilenceMs = 1000,
   idleSilenceMs = 4500
-// A slow network sends so many bytes in a millisecond. A ping waits behind up to uploadMsMax of them.
+// The assumed upload rate of a slow network. A ping queues behind earlier data, so its timeout is extended by the
+// estimated upload time, at most by uploadMsMax.
 const slowBytesPerMs = 32,
   uploadMsMax = 4000
 
 export interface ChannelUser {
   frame(channel: Channel, frame: Frame): void
-  /** The node has ended the channel, or the WebSocket is lost. */
+  /** Called when the node has ended the channel, or the WebSocket has closed. */
   lost(channel: Channel): void
-  /** Reports whether a response is due, so that a silent node must be noticed soon. */
+  /**
+   * Reports whether a response is expected on the channel. If so, the socket uses shorter timeouts to detect a silent
+   * node.
+   */
   isWaiting(): boolean
 }
 
@@ -49,7 +54,7 @@ export class Channel {
     this.#flush()
   }
 
-  /** Ends the channel. Its user gets nothing more. */
+  /** Closes the channel. Its ChannelUser gets no further callbacks. */
   close(): void {
     if (this.socket.channels.delete(this.id)) this.socket.write(end, this.id)
   }
@@ -82,9 +87,9 @@ export class Channel {
 }
 
 export interface SocketOwner {
-  /** Is called before the users of the channels learn of the loss. */
+  /** Called when the socket has closed, before `lost` is called for its channels. */
   closed(socket: Socket): void
-  /** The node responds, but has lost contact with its cluster. */
+  /** Called when the node responds to pings, but has lost contact with its cluster. */
   cutOff(socket: Socket): void
 }
 
@@ -125,7 +130,7 @@ export class Socket {
     return channel
   }
 
-  /** Sends a record, in one message with the others of this turn of the event loop. */
+  /** Queues a record for the channel `id`. A microtask sends all queued records as one WebSocket message. */
   write(kind: number, id: number, payload: ArrayLike<number> = noBytes): void {
     if (this.#batch.length === 0) queueMicrotask(() => this.#flush())
     this.#batch.push([...uint32(5 + payload.length), kind, ...uint32(id)], payload)
@@ -155,11 +160,12 @@ export class Socket {
     for (const record of this.#records.add(message)) {
       if (record[0] !== ping) this.channels.get(readUint32(record, 1))?.receive(record[0]!, record.subarray(5))
       else if (record[5]) this.#pongsWithoutLeader = 0
-      else if (++this.#pongsWithoutLeader > 1) this.owner.cutOff(this) // an election is shorter
+      else if (++this.#pongsWithoutLeader > 1) this.owner.cutOff(this) // a single one may be due to an election
     }
   }
 
-  // A ping gets two checks at least: after a sleep of the page, a timer may run before the messages are read.
+  // Pings a silent node, and closes the socket if the ping times out. A ping times out at the second check at the
+  // earliest, because after the page was suspended, a timer may run before the received messages are read.
   #check(): void {
     this.#stopChecks = after(checkEveryMs, () => this.#check())
     const time = now(),
@@ -179,8 +185,8 @@ export class Socket {
 /** Closes a WebSocket in any state. */
 export function hangUp(ws: WebSocket & { terminate?(): void }): void {
   ws.onopen = ws.onclose = ws.onmessage = null
-  ws.onerror = () => {} // the package ws throws an error that has no listener
+  ws.onerror = () => {} // the package ws throws if an error event has no listener
   if (ws.terminate)
-    ws.terminate() // its close would keep the process alive until a lost node responds
+    ws.terminate() // close() in the package ws would keep the process alive while it waits for a dead node
   else ws.close()
 }

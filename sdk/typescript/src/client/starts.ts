@@ -1,8 +1,14 @@
-/** The listeners of a client that have begun, but that no node serves yet. Later requests to their session wait, so that they are heard (P5). */
+/**
+ * Tracks the listeners for pushes and signals that have started but are not attached yet. Later requests to the same
+ * session wait for these listeners, so that the listeners miss nothing that the requests send (invariant P5).
+ */
 export class Starts {
   readonly #pending = new Map<string, Promise<void>>()
 
-  /** Adds a listener of a session. Call the returned function when the listener hears, or has ended. */
+  /**
+   * Adds a starting listener of the session `id`. Call the returned function when the listener is attached, or has
+   * ended.
+   */
   add(id: string): () => void {
     let started!: () => void
     const all: Promise<void> = Promise.all([
@@ -17,7 +23,10 @@ export class Starts {
     return started
   }
 
-  /** Returns what a request must wait for, if anything. */
+  /**
+   * Returns a promise that resolves when the starting listeners of the session `id` are attached, or undefined if there
+   * are none.
+   */
   of(id: string): Promise<void> | undefined {
     return this.#pending.get(id)
   }

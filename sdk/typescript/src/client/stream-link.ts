@@ -7,26 +7,32 @@ import type { Channel } from './socket.js'
 import { inputBytesMax, inputEnd, StreamInput, type StreamMessage, StreamOutput } from './stream-pieces.js'
 import { waitAtMost } from './time.js'
 
-/** The nodes wait so long for an absent client, so a client need not try longer to close a stream. */
+/**
+ * How long the client keeps trying to close a stream. After this time, the nodes themselves end the streams of a
+ * disconnected client.
+ */
 const absenceMs = 60_000
-/** The close code of a WebSocket whose page is left. */
+/** The WebSocket close code for a user who navigates away from the page. */
 const goingAway = 1001
 
-/** A value of StreamEnd.Reason. */
+/** The value of the protocol's enum StreamEnd.Reason for a cancelled stream. */
 const cancelled = 2
 
 /** How a stream has ended. */
 export interface StreamEnd {
-  /** It is undefined if and only if the reason is `done`. */
+  /** The error that ended the stream. Undefined if and only if the stream ended normally, with the reason `done`. */
   error?: unknown
-  /** A StreamEnd.Reason. It is undefined if the failure is not the stream's own, as at the end of the session. */
+  /**
+   * A value of the protocol's enum StreamEnd.Reason. Undefined if the cause lies outside the stream, such as the end of
+   * the session.
+   */
   reason?: number
   /** The close code and the text that the closing side has chosen. */
   status?: number
   text?: string
 }
 
-/** Returns the end of a stream whose page leaves the session. */
+/** Returns the StreamEnd for a stream that is cancelled because its page leaves the session. */
 export const detachedEnd = (): StreamEnd => ({
   error: new BatonError('cancelled', 'the page has left the session'),
   reason: cancelled,
@@ -34,10 +40,13 @@ export const detachedEnd = (): StreamEnd => ({
 
 const closedError = () => new BatonError('cancelled', 'the page has closed the stream')
 
-/** Keeps one stream going over the channels of an attachment, until the session has released it. */
+/**
+ * The client's protocol state for one stream. It resumes the stream after each reconnect or move, until the session has
+ * released the stream.
+ */
 export class StreamLink {
   id: string | undefined
-  /** Is set when nothing more will arrive. Unread messages may remain. */
+  /** How the stream has ended. Once this is set, no more messages arrive, but unread messages may remain. */
   end: StreamEnd | undefined
   readonly input = new StreamInput((number, message) => this.#isLeaving || this.#transmit({ number, message }))
   readonly #output = new StreamOutput()
@@ -47,7 +56,10 @@ export class StreamLink {
   #getChannel: (() => Channel | undefined) | undefined
   #messageCount = 0
   #hasInputEnded = false
-  /** What the page says when it leaves. Once this is set, the page leaves as soon as its messages are taken. */
+  /**
+   * The close code and text to send to the session. Once this is set, the page leaves the stream as soon as all its
+   * messages are acknowledged.
+   */
   #farewell: { status?: number; text?: string } | undefined
   #isLeaving = false
   #resolveOpened!: () => void
@@ -72,12 +84,14 @@ export class StreamLink {
     globalThis.addEventListener?.('pagehide', this.#onPageHide)
   }
 
-  /** Whether a frame of the owner is due. */
+  /** Whether the stream waits for the owner to acknowledge a message or the close. */
   get isWaiting(): boolean {
     return !this.input.isEmpty || this.#isLeaving
   }
 
-  /** Aborts if the page leaves the stream before the call that opens it is sent. Nothing is sent then. */
+  /**
+   * A signal that aborts if the page leaves the stream before the opening call is sent. That call is then never sent.
+   */
   get withdrawn(): AbortSignal {
     return this.#withdrawal.signal
   }
@@ -87,7 +101,10 @@ export class StreamLink {
     this.#isOpenSent = true
   }
 
-  /** Begins the stream when the call that opens it returns its id. `getChannel` returns the channel to an owner that serves. */
+  /**
+   * Starts the stream once `id`, the reply of the opening call, resolves. `getChannel` returns the channel to the
+   * owner, or undefined while no owner serves the session.
+   */
   open(id: Promise<string | undefined>, getChannel: () => Channel | undefined): void {
     this.#getChannel = getChannel
     id.then(
@@ -100,7 +117,7 @@ export class StreamLink {
     )
   }
 
-  /** Asks the owner for the stream's output, and repeats all that the owner may lack. */
+  /** Asks the owner for the stream's output, and sends all unacknowledged messages again. */
   follow(): void {
     this.#transmit()
     this.input.resend()
@@ -122,7 +139,7 @@ export class StreamLink {
     this.#proceed()
   }
 
-  /** Queues a message, and resolves when the message fits the window. */
+  /** Queues a message, and resolves when the message fits the flow-control window. */
   async send(format: number, payload: Uint8Array): Promise<void> {
     if (this.end || this.#farewell || this.#hasInputEnded) throw this.#sendError()
     if (payload.length > inputBytesMax)
@@ -166,7 +183,10 @@ export class StreamLink {
     return this.input.taken >= this.#messageCount
   }
 
-  /** Ends the stream at once, unless it has ended, and leaves it. */
+  /**
+   * Ends the stream without waiting for queued messages, and tells the session. If the stream has ended already, its
+   * first `end` is kept.
+   */
   cancel(end: StreamEnd): void {
     this.end ??= end
     this.#rejectOpened(this.end.error)
@@ -175,7 +195,7 @@ export class StreamLink {
     this.#proceed()
   }
 
-  /** Ends the stream without a word to the session, which is out of reach. */
+  /** Ends the stream locally, without telling the session. Used when the session cannot be reached. */
   drop(error: unknown): void {
     this.#release()
     this.cancel({ error })
@@ -185,7 +205,10 @@ export class StreamLink {
     return this.end?.error ?? new BatonError('stream_ended', 'the stream takes no more messages: open another')
   }
 
-  /** Does what a change has made due. */
+  /**
+   * Runs after each change of state: completes a pending close, sends a flow-control report if one is due, and wakes
+   * the readers.
+   */
   #proceed(): void {
     if (this.#farewell && this.input.isEmpty) this.#leave()
     if (this.#output.isReportDue) this.#transmit()
@@ -210,7 +233,10 @@ export class StreamLink {
     this.#resolveReleased()
   }
 
-  /** Sends the client's state, if there is an owner to send it to. Otherwise `follow` will. */
+  /**
+   * Sends a StreamInput frame with the flow-control state and an optional message. Does nothing while no owner serves
+   * the session; `follow` sends both later.
+   */
   #transmit(message?: Fields<'streamInput'>): void {
     if (!this.id) return
     this.#getChannel?.()?.send('streamInput', {

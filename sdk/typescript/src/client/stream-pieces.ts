@@ -2,7 +2,10 @@
 import { join } from './bytes.js'
 import { BatonError } from './errors.js'
 
-/** The formats, one of which is the first byte of each piece. `inputEnd` takes the place of a client's last message. */
+/**
+ * The message formats. A message is sent in one or more pieces, and the first byte of each piece is its format.
+ * `inputEnd` marks the end of the client's messages.
+ */
 export const json = 0,
   text = 1,
   binary = 2,
@@ -17,15 +20,15 @@ const inputMessagesMax = 256
 const ackBytes = 32 << 10
 const unreadBytesMax = 1 << 20
 
-/** Returns the size with which a piece counts in flow control. */
+/** Returns how many bytes a piece of a message counts for in flow control: its length plus a fixed overhead. */
 const costOf = (piece: Uint8Array) => piece.length + 128
 
-/** Keeps the page's messages until the session has taken them. */
+/** Buffers the messages that the page sends on a stream, until the session has acknowledged them. */
 export class StreamInput {
   /** The number of messages that have taken effect, and the size of their payloads. */
   taken = 0
   takenBytes = 0
-  /** The messages after the taken ones that fit the window. */
+  /** The unacknowledged messages that fit the flow-control window, oldest first. */
   readonly #window: Uint8Array[] = []
   #windowCost = 0
   readonly #waiting: { piece: Uint8Array; resolve(): void; reject(error: unknown): void }[] = []
@@ -36,7 +39,7 @@ export class StreamInput {
     return this.#window.length === 0
   }
 
-  /** Adds a copy of a message, and resolves when the message fits the window. */
+  /** Adds a copy of a message, and resolves when the message fits the flow-control window. */
   add(format: number, payload: Uint8Array): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ piece: join([[format], payload]), resolve, reject })
@@ -44,7 +47,10 @@ export class StreamInput {
     })
   }
 
-  /** Drops the messages up to the number `taken`. */
+  /**
+   * Drops the acknowledged messages, and sends waiting ones. `taken` is the total number of messages that have taken
+   * effect.
+   */
   acknowledge(taken: number): void {
     for (const piece of this.#window.splice(0, taken - this.taken)) {
       this.taken++
@@ -58,7 +64,7 @@ export class StreamInput {
     this.#window.forEach((piece, i) => this.transmit(this.taken + i + 1, piece))
   }
 
-  /** Fails the messages that wait for the window. */
+  /** Rejects the messages that still wait for room in the flow-control window. */
   fail(error: unknown): void {
     for (const { reject } of this.#waiting.splice(0)) reject(error)
   }
@@ -82,9 +88,9 @@ export interface StreamMessage {
   payload: Uint8Array<ArrayBuffer>
 }
 
-/** Joins the session's pieces to messages, and keeps those until the application reads them. */
+/** Reassembles the session's messages from their pieces, and buffers the messages until the application reads them. */
 export class StreamOutput {
-  /** A message was discarded, so the application has not seen the whole stream. */
+  /** True if a message was discarded, so that the application has not seen the whole stream. */
   hasDiscarded = false
   #isDiscarding = false
   #received = 0
@@ -95,7 +101,9 @@ export class StreamOutput {
   #unreadCost = 0
   #reportedPause = false
 
-  /** Whether the owner needs a `report`. */
+  /**
+   * Whether to send a `report` now: many received bytes are unacknowledged, or the owner must pause or resume sending.
+   */
   get isReportDue(): boolean {
     return this.#unacknowledgedCost >= ackBytes || this.#isPaused !== this.#reportedPause
   }
@@ -108,18 +116,21 @@ export class StreamOutput {
     return this.#unreadCost >= (this.#reportedPause ? unreadBytesMax / 2 : unreadBytesMax)
   }
 
-  /** Returns the fields that the caller must send to the owner. */
+  /** Returns the flow-control state, and marks it as reported. The caller must send it to the owner. */
   report(): { received: number; paused: boolean } {
     this.#unacknowledgedCost = 0
     this.#reportedPause = this.#isPaused
     return { received: this.#received, paused: this.#reportedPause }
   }
 
-  /** Adds the pieces from the number `first` on, except for repeats. It throws a BatonError if the stream cannot go on. */
+  /**
+   * Adds received pieces, which are numbered from `first`, and skips duplicates. Throws a BatonError if a piece is
+   * missing or a message is too large.
+   */
   add(first: number, pieces: Uint8Array[]): void {
     for (const [i, piece] of pieces.entries()) {
       if (first + i > this.#received + 1) throw new BatonError('stream_lost', 'the session has lost a message')
-      // A repeat counts too, because it fills the owner's window.
+      // A duplicate must be acknowledged too, because it takes up room in the owner's flow-control window.
       this.#unacknowledgedCost += costOf(piece)
       if (first + i > this.#received) this.#addNext(piece)
     }

@@ -36,7 +36,10 @@ export class StreamWebSocket extends EventTarget {
   readonly #link: StreamLink
   #readyState = connecting
   #sentBytes = 0
-  /** The last of the sends and the close. They wait for each other, because a Blob is read asynchronously. */
+  /**
+   * The end of the promise chain that keeps the calls of `send` and `close` in order. The chain is needed because a
+   * Blob is read asynchronously.
+   */
   #lastStep: Promise<unknown> = Promise.resolve()
 
   constructor(link: StreamLink) {
@@ -91,8 +94,8 @@ export class StreamWebSocket extends EventTarget {
     this.#lastStep = this.#lastStep.then(step).catch(error => this.#link.cancel({ error }))
   }
 
-  // As in a browser, each event has a task of its own, so all promises that a listener has resolved run before the next
-  // event. A port schedules a task without the delay of a timer.
+  // Dispatches the events of the WebSocket. As in a browser, each event runs in its own task, so the promises that a
+  // listener resolves run before the next event. A MessagePort schedules a task without the delay of a timer.
   async #dispatchEvents(): Promise<void> {
     const link = this.#link
     const { port1, port2 } = new MessageChannel()
@@ -125,7 +128,8 @@ export class StreamWebSocket extends EventTarget {
     this.#dispatchEnd(end ?? link.end!, hasOpened)
   }
 
-  // A WebSocket fails only if it never opens, or ends without a close frame. A close with any other code is clean.
+  // Dispatches the `close` event. As in a browser, an `error` event comes first only if the WebSocket never opened, or
+  // ended abnormally (code 1006).
   #dispatchEnd({ error, reason, status, text }: StreamEnd, hasOpened: boolean): void {
     const otherCode = hasCode(error, ...endCodes, ...refusalCodes) ? policyViolation : abnormalClosure
     const code = (hasOpened && (status || closeCodes[reason ?? -1])) || otherCode

@@ -11,12 +11,12 @@ import { copyBytes, decodeReply, encodeJSON, isBinary } from './values.js'
 export class Stream<In = any, Out = any> implements AsyncIterable<Out> {
   readonly #link: StreamLink
 
-  /** Use `session.stream`. */
+  /** Applications do not call this constructor. Use `session.stream`. */
   constructor(link: StreamLink) {
     this.#link = link
   }
 
-  // Vue wraps untagged objects in proxies, which have no private fields.
+  // This tag keeps Vue from wrapping the object in a proxy, through which private fields cannot be accessed.
   get [Symbol.toStringTag](): string {
     return 'Stream'
   }
@@ -46,7 +46,10 @@ export class Stream<In = any, Out = any> implements AsyncIterable<Out> {
     return this.#link.send(text, toBytes(message))
   }
 
-  /** Says that the page sends nothing more. The hook `end` runs after the earlier messages, and the page can read on. */
+  /**
+   * Tells the session that the page will send no more messages. The hook `end` runs after the earlier messages, and the
+   * page can continue to read.
+   */
   end(): void {
     this.#link.endInput()
   }

@@ -7,7 +7,8 @@ export const backoff = (failures: number, leastMs: number, mostMs: number): numb
 /** A delay between rounds of reconnects, which slowly grows to five seconds. */
 export const roundDelayMs = (round: number): number => backoff(round, 10, Math.min(5000, 400 + 50 * round))
 
-// The timers of a hidden page run once a minute, but those of a worker run on time.
+// The source of a Web Worker that runs timers. Browsers throttle the timers of a hidden page to once a minute, but not
+// those of a Web Worker.
 const workerSource = 'onmessage=m=>setTimeout(()=>m.ports[0].postMessage(0),m.data)'
 let worker: Worker | undefined
 
@@ -55,7 +56,10 @@ export interface Limit {
   signal?: AbortSignal
 }
 
-/** Returns the outcome of a promise, unless the limit is reached first. Then it throws `timeoutError()`, or the signal's reason. */
+/**
+ * Waits for a promise. Rejects with `timeoutError()` if the limit's timeout passes first, and with the signal's reason
+ * if the limit's signal aborts first.
+ */
 export function within<T>(limit: Limit, promise: Promise<T>, timeoutError: () => unknown): Promise<T> {
   return new Promise((resolve, reject) => {
     const stop = watchLimit(limit, aborted => {
@@ -78,7 +82,10 @@ export function waitAtMost(ms: number, promise: Promise<unknown>): Promise<boole
   })
 }
 
-/** Calls `giveUp` at the timeout, or with `aborted` when the signal aborts. It returns a function that cancels both. */
+/**
+ * Calls `giveUp(false)` at the timeout, and `giveUp(true)` when the signal aborts. Returns a function that cancels
+ * both.
+ */
 export function watchLimit({ timeoutMs, signal }: Limit, giveUp: (aborted: boolean) => void): () => void {
   const onAbort = () => giveUp(true),
     cancel = after(timeoutMs, () => giveUp(false))

@@ -4,15 +4,18 @@ import { after, backoff, now, Pause } from './time.js'
 
 interface Token {
   value: string | undefined
-  /** The session for which the function was called. */
+  /** The session id for which the `credentials` function returned this token. */
   id: string
-  /** Counts the tokens of the handle. */
+  /** The token's sequence number among the tokens that the handle has fetched. */
   serial: number
-  /** It replaces a token that a node has refused, and not for its age. */
+  /** True if this token replaces one that a node refused for a reason other than expiry. */
   isSecondTry: boolean
 }
 
-/** Holds the token of one handle, which all its attachments and requests share. It forgets the token when the last of them has ended. */
+/**
+ * Caches the user's token for all attachments and requests of one handle. The token is dropped when the last of them
+ * has ended.
+ */
 export class Tokens {
   serial = 0
   readonly #answered = new Pause()
@@ -46,7 +49,11 @@ export class Tokens {
     this.#failures = 0
   }
 
-  /** Fails with a retryable error if the function has not delivered. Unless `isRequired`, a user who never had a token may be anonymous. */
+  /**
+   * Returns the cached token, or calls the `credentials` function. Throws a retryable error if that function fails,
+   * hangs or returns no token. A missing token is accepted, as an anonymous user, only if `isRequired` is false and the
+   * handle has never had a token.
+   */
   async get(id: string, isRequired: boolean): Promise<Token> {
     const { login } = this
     login.check()
@@ -89,7 +96,7 @@ export class Tokens {
       this.#hadValue = Boolean(value)
       this.#token ??= { value: (value as string) || undefined, id, serial: ++this.serial, isSecondTry }
     }
-    // An answer that comes late serves whoever waits then.
+    // A token that arrives after the timeout is still stored, and wakes any later fetch that is waiting.
     void this.login
       .ask(id, this.#needsOwn)
       .then(take)
@@ -111,7 +118,10 @@ export class Tokens {
     )
   }
 
-  /** Keeps the function from being called for a while, and returns the error of that time. */
+  /**
+   * Starts a backoff during which the `credentials` function is not called. Returns the error that `get` throws
+   * meanwhile.
+   */
   #pause(code: string, message: string, cause: unknown): BatonError {
     const error = new BatonError(code, message, { retryable: true, cause })
     this.#failure = { error, until: now() + backoff(this.#failures, 100, 5000) }
@@ -119,16 +129,24 @@ export class Tokens {
   }
 }
 
-/** The use of a handle's tokens by one attachment, or by one request over HTTP. */
+/**
+ * Tracks which token one attachment or one HTTP request has sent, and decides whether a refusal calls for a new token.
+ */
 export class TokenUse {
   readonly end: () => void
   #token: Token | undefined
   #id = ''
-  /** The tokens up to this serial are older than the attempt to get in, so they may lack a permission that the user now has. */
+  /**
+   * Tokens with a serial number up to this one were fetched before the current attempt, so they may lack a permission
+   * that the user now has.
+   */
   #since: number
   #wasAccepted = false
 
-  /** With `trustsToken`, a lack of permission is no reason to ask for another token. */
+  /**
+   * If `trustsToken` is true, the cached token counts as up to date, so a refusal for lack of permission does not renew
+   * it.
+   */
   constructor(
     private readonly tokens: Tokens,
     trustsToken = false,
@@ -137,12 +155,12 @@ export class TokenUse {
     this.#since = trustsToken ? 0 : tokens.serial
   }
 
-  /** The result of the last `get`. */
+  /** The token that the last call of `get` returned. */
   get value(): string | undefined {
     return this.#token?.value
   }
 
-  /** See Tokens.get. */
+  /** Gets the token for the session `id`, as Tokens.get does, and remembers it as the token in use. */
   async get(id: string, isRequired: boolean): Promise<string | undefined> {
     this.#id = id
     this.#token = await this.tokens.get(id, isRequired)
@@ -155,7 +173,10 @@ export class TokenUse {
     this.#wasAccepted = true
   }
 
-  /** Handles a node's error, and reports whether another token may help. An expired token is renewed for ever, and any other once. */
+  /**
+   * Handles a node's error, and reports whether to retry with a new token. An expired token is always renewed. After
+   * any other refusal, the token is renewed once.
+   */
   renews(error: unknown): boolean {
     const { tokens } = this,
       token = this.#token

@@ -18,11 +18,14 @@ export type Queries<T extends AnyType> = T['types']['queries']
 /** The arguments after a method's name: the handler's input, which is optional if it may be undefined. */
 export type Arguments<H, Options> =
   undefined extends InputOf<H> ? [input?: InputOf<H>, options?: Options] : [input: InputOf<H>, options?: Options]
-/** A handler's reply. Undefined arrives as null. */
+/** The type of the reply that a client gets from the handler `H`. A reply of undefined arrives as null. */
 export type Reply<H> = 0 extends 1 & H ? any : H extends (...args: any) => infer R ? NullIfVoid<Awaited<R>> : unknown
 type NullIfVoid<R> = R extends void ? null : R
 
-/** A push of a task: its value number `index`, or with `discard` the notice that the values from `index` on are void. */
+/**
+ * A push with a task's output. `value` is the output number `index`. If `discard` is set, the client must instead drop
+ * the values that it has received from `index` on.
+ */
 export interface TaskOutput {
   key?: string
   attempt: number

@@ -10,7 +10,7 @@ export type PushEvent =
   | { type: 'push'; id: string; topic?: string; value?: any; text?: string; base64?: string }
   | { type: 'gap'; id: string; missed: number }
 
-/** Stands for -0, which JSON.stringify writes as 0. */
+/** A placeholder for -0 during encoding, because JSON.stringify would write -0 as 0. */
 const negativeZero = `-0 ${Math.random()}`
 
 /** Returns the JSON of a value, or no bytes for undefined. It throws a TypeError if JSON would change the value. */
@@ -18,7 +18,7 @@ export function encodeJSON(input: unknown): Uint8Array {
   return toBytes(
     JSON.stringify(input, function (this: Record<string, any>, key: string) {
       const value = this[key],
-        prototype = value && Object.getPrototypeOf(value) // as it was before its toJSON
+        prototype = value && Object.getPrototypeOf(value) // `this[key]` is the value before toJSON is applied
       const isJSON =
         typeof value === 'number'
           ? isFinite(value)
@@ -38,7 +38,7 @@ export function encodeJSON(input: unknown): Uint8Array {
   )
 }
 
-// Unlike instanceof, a tag also matches the values of other realms.
+// Uses Symbol.toStringTag, because instanceof fails for an ArrayBuffer from another realm, such as an iframe.
 export function isBinary(value: unknown): value is ArrayBufferLike | ArrayBufferView {
   return (
     typeof value === 'object' &&
