@@ -1,13 +1,16 @@
 // Lets a session that keeps a user's request for later find out whether the user's access has ended meanwhile.
 import type { Channel } from './collections.js'
 
-/** The measures against a user up to some moment. Only a node compares them; see docs/reference/app-protocol.md. */
+/**
+ * An opaque record of a user's expulsions and revocations up to some moment. A node compares it with the current ones;
+ * see docs/reference/app-protocol.md.
+ */
 export interface AccessMark {
   expulsions: string
   revoked: string
 }
 
-/** The key under which a transaction has its way to the node. */
+/** The property of a transaction that holds its Channel, through which it reads from the node. */
 export const channelKey = Symbol('channel')
 
 function read(tx: object, user: string, since?: AccessMark) {
@@ -15,7 +18,7 @@ function read(tx: object, user: string, since?: AccessMark) {
   return channel.read({ state: true, access: { user, since } }, page => page)
 }
 
-/** Resolves to a mark for `hasLostAccess`. */
+/** Records the user's expulsions and revocations so far. Pass the result to `hasLostAccess` later. */
 export async function markAccess(tx: object, user: string): Promise<AccessMark> {
   return (await read(tx, user)).access!
 }

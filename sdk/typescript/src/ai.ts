@@ -37,15 +37,21 @@ export { type ChatHandle, exportChat, importChat } from './ai/transfer.js'
 export type ChatState<S> = S & { title: string }
 
 export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<NoInfer<S>>, NoInfer<C>> {
-  /** When the model stops calling tools, as in `streamText`. Here it also sees the steps before a crash. */
+  /**
+   * The condition that ends the model's loop of tool calls, as in `streamText`. The condition also sees the steps that
+   * ran before a crash.
+   */
   stopWhen?: StopCondition<any, any> | StopCondition<any, any>[]
   /** How many of the latest messages the model gets: 1 to 1,000. The default is 50. */
   history?: number
-  /** The tools, if one of them has `toModelOutput`. */
+  /** The chat's tools. Set this option if one of them has `toModelOutput`. */
   tools?: ToolSet
-  /** An answer fails if no tool returns and the answer does not end for so long, with its wait for memory. The default is ten minutes. */
+  /**
+   * How long an answer may run without finishing or getting a tool's result, before it fails. Time that the answer
+   * waits for free memory in the app counts too. The default is ten minutes.
+   */
   timeoutMs?: number
-  /** As in `defineSession`. The default is 'never'. */
+  /** How long a chat lives after its last use, as in `defineSession`. The default is 'never'. */
   ttlSeconds?: number | 'never'
   /** Your own fields, collections and handlers, as in `defineSession`. */
   state?: S
@@ -56,7 +62,10 @@ export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<
   calls?: Calls & Record<string, Handler<Tx<ChatState<NoInfer<S>>, NoInfer<C>>, any, any>>
   queries?: Queries & Record<string, Handler<View<ChatState<NoInfer<S>>, NoInfer<C>>, any, any>>
   alarms?: Record<string, (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, input: any, alarm: { key: string }) => unknown>
-  /** Runs for an alarm of yours that has failed for good, and for a message of your handlers that has had no effect. */
+  /**
+   * Runs when one of your alarms has failed and will not be retried, or when a message that your handlers sent to
+   * another session has had no effect.
+   */
   onFailure?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, failure: FailedWork) => unknown
   /** Runs in the transaction of each request of a user, after its changes. Throw an AppError to refuse the request. */
   onRequest?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, request: UserRequest) => unknown
@@ -64,7 +73,10 @@ export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<
   onAnswerEnd?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, end: AnswerEnd) => unknown
 }
 
-/** The task's own time limit ends an attempt first, so that a step which is too slow is not paid again. */
+/**
+ * How much longer the node's timeout for the answer task is than the chat's `timeoutMs`. The chat's timeout must fire
+ * first, because the node would retry the slow model call, which costs money again.
+ */
 const timeoutMarginMs = 30_000
 
 function callsOf(requests: Requests) {
@@ -91,7 +103,10 @@ function callsOf(requests: Requests) {
   }
 }
 
-/** The type of a chat, for `client.session`. The parameters are those of your own parts. */
+/**
+ * The session type of a chat, for `client.session`. The type parameters describe your own state, collections, calls and
+ * queries.
+ */
 export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<{
   state: typeof state & S
   collections: typeof collections & C
@@ -165,7 +180,8 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
         },
       }),
     },
-    // A kept failure of the task would block all further answers. `done` fails if the chat is full, or if `onAnswerEnd` throws.
+    // Handles the answer task's failure here, because as failed work it would block all further answers. The task's
+    // `done` fails if the chat is full, or if `onAnswerEnd` throws.
     async onFailure(tx: ChatTx, failure: FailedWork) {
       if (failure.kind === 'task') {
         deferEnd(tx)

@@ -14,7 +14,7 @@ import { Workflow } from './workflow.js'
 
 const maxStreamMessageBytes = 1000 << 10
 
-/** Returns the members of the message `send` that follow its `id`. */
+/** Encodes the fields of the protocol message `send`, other than `type` and `id`, as JSON text without braces. */
 function encodeSend(stream: string, message: unknown, checkpoint: unknown): string {
   if (typeof stream !== 'string' || stream === '')
     throw new InvalidValueError("stream needs a stream's id: pass s.id to the task")
@@ -26,7 +26,7 @@ function encodeSend(stream: string, message: unknown, checkpoint: unknown): stri
   return `"stream":${JSON.stringify(stream)},${encodePayload(payload)},"checkpoint":${encodeValue(checkpoint, 'the checkpoint')}`
 }
 
-/** Returns the members `name` and `value` of a message that runs a handler. */
+/** Encodes the fields `name` and `value` of a protocol message that calls a handler, as JSON text without braces. */
 function encodeCall(type: SessionType, name: string, input: unknown): string {
   if (!type.calls.has(name) && !type.queries.has(name))
     throw new TypeError(`no call "${name}": add its handler to calls`)

@@ -86,7 +86,7 @@ export class BackEnd extends BaseClient {
   }
 }
 
-/** A back end's handle of one session. It can also let users in and out. */
+/** A back end's handle of one session. Unlike a user's handle, it can also issue tokens and revoke a user's access. */
 export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
   readonly #opens: boolean
 
@@ -95,7 +95,10 @@ export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
     this.#opens = access.open ?? false
   }
 
-  /** Returns a token that only listens, and the URL for an EventSource. It lasts 900 seconds by default, and at most 3,600. */
+  /**
+   * Returns a token that can only read the session's pushes, and a URL for an EventSource. The token lasts 900 seconds
+   * by default, and at most 3,600.
+   */
   async listenToken(
     options: RequestOptions & { ttlSeconds?: number; open?: boolean } = {},
   ): Promise<{ token: string; url: string; expiresInSeconds: number }> {
@@ -105,8 +108,9 @@ export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
   }
 
   /**
-   * Returns credentials for a page: they name `identity` in this session, and let the page open it once. They last 600
-   * seconds by default, and at most a day. It needs an API token with the permission `close`, and at least `permission`.
+   * Returns a token that a page can use as its credentials. The token authenticates the page as `identity` in this
+   * session, and lets the page open the session once. It lasts 600 seconds by default, and at most a day. The back
+   * end's API token needs the permission `close`, and at least the `permission` that it grants.
    */
   async openToken(
     options: RequestOptions & {
@@ -120,7 +124,7 @@ export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
     return (await Session.post(this, '/open-tokens', body, options)).reply.token
   }
 
-  /** Is the back end's `revoke` for this id alone. It needs an API token with the permission `close`. */
+  /** Like `BackEnd.revoke`, but only for this session id. The API token needs the permission `close`. */
   async revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> {
     return (await Session.post(this, '/revocations', { identity, for_s: options.forSeconds }, options)).reply
   }

@@ -6,7 +6,7 @@ export type State = ReadonlyMap<string, string>
 /** The keys that a run has changed, with their JSON texts. Undefined deletes a key. */
 export type Changes = ReadonlyMap<string, string | undefined>
 
-/** Converts the `state` member of a run. */
+/** Converts the `state` field of a `run` message to a State, by encoding each value as JSON text. */
 export function toState(values: Record<string, unknown>): State {
   return new Map(Object.entries(values).map(([key, value]) => [key, encodeParsed(value)]))
 }
@@ -27,14 +27,15 @@ interface Entry {
   bytes: number
 }
 
-// The node may drop a result, and then continues from an earlier version.
+// How many versions of one session's state are cached. Older versions are needed because the node may drop a handler's
+// result, and then continues from an earlier version.
 const versionsPerSession = 3
 
-// Estimates of the memory beside the texts.
+// The estimated bytes that a cache entry and a key take, in addition to their strings.
 const entryOverhead = 400
 const keyOverhead = 64
 
-/** Holds the latest versions of the states of recently used sessions, within a number of bytes. */
+/** Caches the latest versions of the state of recently used sessions, up to `maxBytes` in total. */
 export class StateCache {
   readonly #sessions = new Map<string, Entry[]>() // least recently added first; entries oldest first
   #bytes = 0
@@ -64,7 +65,8 @@ export class StateCache {
     if (this.#bytes > this.maxBytes) this.#evict()
   }
 
-  // Frees a tenth of the cache at once, because each new iteration of a Map skips its deleted entries again.
+  // Evicts the oldest entries until a tenth of the cache is free. Evicting one at a time would be slow, because each
+  // new iteration of a Map must skip its deleted entries again.
   #evict(): void {
     for (const [session, entries] of this.#sessions) {
       while (entries.length > 0) {

@@ -70,8 +70,9 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Ends all handles for good, at once: their requests and `pushes` fail with `logged_out`, and their listeners get nothing more.
-   * So do the handles that you get before the next `logIn`. It resolves when the page has left its sessions, and never fails.
+   * Ends all of the client's handles, immediately and permanently: their requests and `pushes` fail with `logged_out`,
+   * and their listeners get nothing more. Handles that you get before the next `logIn` fail in the same way. The
+   * promise resolves when the page has left its sessions, and never rejects.
    */
   logOut(): Promise<void> {
     return this.shared.login.end()

@@ -1,4 +1,4 @@
-/** The time of an app's ticks and rooms. The test kit has a virtual one. */
+/** The source of time for an app's ticks and rooms. The test kit replaces it with a virtual clock. */
 export interface Clock {
   /** Returns the milliseconds since some fixed moment. */
   now(): number

@@ -8,8 +8,9 @@ export class ClusterChoice {
   #epoch = 0n
 
   /**
-   * Notes a node's cluster. A cluster with a lower epoch is accepted while the chosen one is out of reach, because it may be a new
-   * one, as after a restart of `baton dev`.
+   * Records the cluster that a node belongs to, and updates the choice. A cluster with a higher epoch always wins.
+   * Another cluster is chosen only while the current one is unreachable, because it may be a new cluster, as after a
+   * restart of `baton dev`.
    */
   meet(id: string, epoch: bigint, isConnected: (id: string) => boolean): void {
     if (this.#replaced.has(id)) return
@@ -21,7 +22,10 @@ export class ClusterChoice {
     this.#id = id
   }
 
-  /** Reports whether the app has met a newer cluster than this one. That lasts until the app ends. */
+  /**
+   * Reports whether the app has rejected the cluster `id` in favour of a newer one. The rejection lasts until the app
+   * exits.
+   */
   isReplaced(id: string | undefined): boolean {
     return this.#replaced.has(id)
   }

@@ -4,7 +4,7 @@ import { InvalidValueError, LimitError } from './refusals.js'
 
 /** The declaration of a collection: the result of `list` or `map`. */
 export class Collection<Kind extends 'list' | 'map' = 'list' | 'map', T = any> {
-  /** Exists only for the compiler. */
+  /** Carries the type of the items for the compiler. The property does not exist at run time. */
   declare readonly item: T
   constructor(
     readonly kind: Kind,
@@ -28,23 +28,29 @@ map.ofBytes = (): Collection<'map', Uint8Array> => new Collection('map', true)
 
 /** Selects items of a list. */
 export interface Span {
-  /** Only higher numbers. */
+  /** Selects only items whose number is higher than this. */
   after?: number | undefined
-  /** Only lower numbers. */
+  /** Selects only items whose number is lower than this. */
   before?: number | undefined
-  /** The most items to return: 1 to 1,000, which is the default. A page also ends before it exceeds 512 KiB. */
+  /**
+   * The maximum number of items to return, from 1 to 1,000. The default is 1,000. Fewer are returned if they would
+   * exceed 512 KiB.
+   */
   limit?: number | undefined
-  /** Begins with the highest number. */
+  /** Returns the items in descending order of their numbers. */
   reverse?: boolean | undefined
 }
 
 /** Selects items of a map. */
 export interface Range {
-  /** Only keys that begin with it. */
+  /** Selects only items whose key begins with this prefix. */
   prefix?: string | undefined
-  /** Only greater keys. */
+  /** Selects only items whose key sorts after this one. */
   after?: string | undefined
-  /** As in `Span`. */
+  /**
+   * The maximum number of items to return, from 1 to 1,000. The default is 1,000. Fewer are returned if they would
+   * exceed 512 KiB.
+   */
   limit?: number | undefined
 }
 
@@ -74,7 +80,10 @@ export interface ListWriter<T> extends ListReader<T> {
   append(value: T): number
   /** Replaces an item. The request fails with `bad_key` if the list does not have it. */
   set(number: number, value: T): void
-  /** Removes the items with numbers up to `number`: at most 1,000 of them, and it stops once they have 4 MiB. */
+  /**
+   * Removes the items with numbers up to `number`. One call removes at most 1,000 items, and stops once it has removed
+   * 4 MiB.
+   */
   trim(number: number): void
   /** Removes all items, however many there are. The next item gets the number 1. */
   clear(): void
@@ -87,7 +96,7 @@ export interface MapReader<T> {
   size(): Promise<number>
 }
 
-/** See `ListWriter` for when writes take effect. */
+/** A map that a handler may change. Writes are committed with the transaction, whose later reads already see them. */
 export interface MapWriter<T> extends MapReader<T> {
   set(key: string, value: T): void
   delete(key: string): void
@@ -114,7 +123,7 @@ export type Writers<C> = {
 export interface Channel {
   /** Records an edit, given as JSON text. */
   edit(text: string): void
-  /** Resolves to `convert` of the selected page. */
+  /** Reads the selected items from the node, and resolves to what `convert` returns for them. */
   read<T>(selection: Selection, convert: (page: Page) => T): Promise<T>
 }
 
@@ -141,7 +150,7 @@ export function outputOf(channel: Channel, name: string, options?: { key?: strin
 
 const maxPageItems = 1000
 
-/** The messages that lists and maps have in common. */
+/** Encodes the reads and edits of one collection for the node. ItemList and ItemMap both build on it. */
 class Items {
   constructor(
     private readonly target: Pick<Selection, 'list' | 'map' | 'output'>,
@@ -193,7 +202,7 @@ class Items {
     return this.channel.read({ ...this.target, ...fields, ...(this.holdsBytes && { bytes: true }) }, convert)
   }
 
-  // The copy leaves the pool that small Buffers share.
+  // Bytes are copied out of the Buffer, because small Buffers share their memory with other data.
   #decode(item: PageItem): unknown {
     return this.holdsBytes ? new Uint8Array(Buffer.from(item.bytes!, 'base64')) : item.value
   }
@@ -275,7 +284,7 @@ class ItemMap implements MapWriter<unknown> {
   }
 }
 
-/** Returns 0 for a negative number, which lies before all items. */
+/** Throws unless `n` is an integer. Returns `n`, or 0 if it is negative, since item numbers start at 1. */
 function checkInteger(noun: string, n: number): number {
   if (!Number.isSafeInteger(n)) throw new InvalidValueError(`${noun} must be an integer, not ${n}`)
   return Math.max(n, 0)

@@ -13,7 +13,7 @@ const maxRefusalLength = 4096
 /** The reason for the end of a connection. */
 export interface Ending {
   why: string
-  /** The node rejects this app, so an immediate retry would fail, too. */
+  /** True if the node has rejected this app, so that an immediate retry would fail too. */
   refused: boolean
 }
 
@@ -66,7 +66,7 @@ export class Connection {
     )
   }
 
-  /** Requests no more runs, and closes the connection when all runs and tasks have ended. */
+  /** Tells the node to send no more work, and closes the connection when all running handlers and tasks have ended. */
   leave(): void {
     if (this.#leaving) return
     this.#leaving = true

@@ -4,11 +4,17 @@ import type { AnyType, Arguments, Calls, TaskOutput } from './client/types.js'
 import type { ListReader, Readers, Writers } from './collections.js'
 import type { Stream, StreamEnd, StreamInfo, TaskStream } from './streams/types.js'
 
-/** Lets other systems recognize a repeated or outdated run. */
+/**
+ * Values that a handler can pass to external systems, so that they can recognize a repeated or outdated run of the
+ * handler.
+ */
 export interface Fence {
   /** A fencing token of the session: it rises with each change of owner. */
   readonly epoch: bigint
-  /** The same in all runs for one call, one occurrence of an alarm, one task's result, or one failure. */
+  /**
+   * A key that stays the same whenever the handler runs again for the same call, occurrence of an alarm, task result or
+   * failure.
+   */
   readonly idempotencyKey: string
 }
 
@@ -17,7 +23,7 @@ export interface TaskProgress<Checkpoint = unknown> {
   readonly attempts: number
   /** The number of values that were emitted up to the checkpoint. */
   readonly outputs: number
-  /** The last checkpoint. Only queries get it. */
+  /** The task's last checkpoint. It is set only in queries. */
   readonly checkpoint: Checkpoint | undefined
 }
 
@@ -36,11 +42,11 @@ export type NamedStep = readonly [name: string, run: StepFunction]
 export type StepOutcome<Value = any> = (
   { readonly ok: true; readonly value: Value } | { readonly ok: false; readonly value?: undefined }
 ) & {
-  /** The last error of a step that has failed for good. */
+  /** The last error of a step that has failed and will not be retried. */
   readonly error?: { readonly code: string; readonly message: string }
-  /** Is set for a wait or a sleep whose time has passed. */
+  /** True for a wait that has timed out, or a sleep whose time has passed. */
   readonly timedOut?: true
-  /** Is set for the wait in which the task is, and for a step that will be tried again. */
+  /** True for a wait that has not ended yet, and for a step that will be retried. */
   readonly pending?: true
 }
 
@@ -57,7 +63,10 @@ export interface Caller extends Member {
   readonly tab: string
 }
 
-/** All tabs of a member, one tab, or the id of either. A `Caller` stands for its member. */
+/**
+ * Who gets a private push or signal: a member with all its tabs, a single tab, or the id of either. Passing a `Caller`
+ * addresses all tabs of that member.
+ */
 export type Recipient = Member | { readonly tab: string } | string
 
 /** The names that a session type declares, each with the type of the values that a handler passes. */
@@ -96,11 +105,14 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   readonly session: string
   /** The caller's identity, or the empty string. */
   readonly identity: string
-  /** Who has made the call, the query or a stream's message. It is undefined for a back end, a message, an alarm, a task and a hook. */
+  /**
+   * The member that sent the call, query or stream message. Undefined if a back end or another session sent it, and in
+   * alarms, tasks and hooks.
+   */
   readonly member: Caller | undefined
   /**
-   * The session's members, sorted by id. With `onJoin` or `onLeave` they are those whose join has succeeded, and that have not left. Otherwise they
-   * are those that are attached at this moment.
+   * The session's members, sorted by id. If the type has `onJoin` or `onLeave`, these are the members that have joined
+   * successfully and have not left. Otherwise they are the members that are attached at this moment.
    */
   readonly members: readonly Member[]
   /** The handler's span as a W3C traceparent, if the node traces. Make it the parent of your own spans. */
@@ -112,8 +124,9 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   /** Returns the values of a task's pushes so far. They are kept until the handler that ends the task has returned. */
   output(name: NameIn<D['tasks']>, options?: Keyed): ListReader<TaskOutput>
   /**
-   * Resolves to the outcomes of a task's steps and waits by name, as they were before this handler. A step in its first attempt is
-   * missing. They are kept until the handler that ends the task has returned, so `done` and a handler that cancels can read them.
+   * Resolves to the outcomes of a task's steps and waits by name, as they were when this handler began. A step in its
+   * first attempt is not listed. The outcomes are kept until the handler that ends the task has returned, so `done` and
+   * a handler that cancels can read them.
    */
   steps<Results = Record<string, any>>(
     task: NameIn<D['tasks']>,
@@ -121,7 +134,7 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   ): Promise<{ readonly [Name in keyof Results]?: StepOutcome<Results[Name]> }>
 }
 
-/** Tells apart the alarms or tasks of one handler. */
+/** An option that distinguishes several alarms or tasks with the same name. */
 export interface Keyed {
   /** Any text of up to 256 bytes. The default is empty. */
   key?: string
@@ -139,38 +152,53 @@ export interface Pusher<Topics = any> {
 }
 
 export interface Signaller<Signals = any> {
-  /** Sends a value of up to 32 KiB that skips the log. It is not durable: a client gets it once or never. */
+  /**
+   * Sends a signal of up to 32 KiB to clients. Unlike a push, a signal is not stored, so a client gets it at most once.
+   */
   sendSignal<Name extends NameIn<Signals>>(name: Name, ...value: Optional<Signals[Name]>): void
 }
 
-/** What a tick and a signal handler get. They have no transaction, so a crash loses what they change. */
+/**
+ * The context of a tick or a signal handler. These handlers run without a transaction, so a crash loses their unsaved
+ * changes.
+ */
 export interface Live<D extends Declared = Undeclared> extends Signaller<D['signals']> {
   readonly session: string
-  /** The session's memory. Read this property in each run, because the memory may have been built again. */
+  /**
+   * The object that the type's `memory` function has built. Read this property anew in each handler, because the object
+   * may have been rebuilt.
+   */
   readonly memory: D['memory']
   /** The members that are connected at this moment, with one entry for each tab. */
   readonly members: readonly Caller[]
   /** Sends signals to one member or tab. */
   to(recipient: Recipient): Signaller<D['signals']>
   /**
-   * Runs one of the session's `calls`, also an internal one, and so commits. Calls run in order, each at most once. It rejects with an
-   * AppError: that of the handler; `too_many` if 30 calls wait; or `client_gone` if the app has lost the session, and the outcome is unknown.
+   * Runs one of the session's `calls`, which may be internal, in a transaction. Use it to make a change durable. Calls
+   * run in order, each at most once. The promise rejects with the handler's AppError; with `too_many` if 30 calls are
+   * pending; or with `client_gone` if this app no longer runs the session, in which case the outcome is unknown.
    */
   call(name: string, input?: unknown): Promise<any>
 }
 
-/** The session that a message opens. */
+/** The options for a session that `tx.send` opens because the receiver does not exist yet. */
 export interface NewSession {
-  /** The user to whom it belongs. */
+  /** The user to whom the new session belongs. */
   identity?: string
 }
 
 export interface SendOptions {
-  /** Opens the receiver if it does not exist, unless its id is from `create`. */
+  /**
+   * Opens the receiving session if it does not exist. An id that `client.create` has generated is never opened this
+   * way.
+   */
   open?: boolean | NewSession
 }
 
-/** Has a function for each call of another session, which sends it a message. */
+/**
+ * The result of `tx.send`. It has one function for each call of the receiving session, and each function sends a
+ * message that runs that call.
+ */
 export type Messages<T extends AnyType> = 0 extends 1 & Calls<T>
   ? any
   : {
@@ -188,20 +216,25 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
   readonly state: S
   /**
-   * The session's memory, for a change, which `saveMemory` commits with this run. If the run then throws or exceeds a limit, the
-   * memory is built again from the state.
+   * The object that the type's `memory` function has built. Accessing this property counts as changing the object, so
+   * `saveMemory` runs in this transaction. If the handler then throws or exceeds a limit, the object is rebuilt from
+   * the state.
    */
   readonly memory: D['memory']
-  /** Returns the memory for reading. Use it for the checks before a handler may throw. */
+  /**
+   * Returns the session's `memory` object for reading only. Use it for checks that may throw: a handler that throws
+   * after accessing `tx.memory` causes a rebuild.
+   */
   peekMemory(): D['memory']
   readonly fence: Fence
-  /** The id of the session that has sent the message that this handler runs. Otherwise it is undefined. */
+  /** The id of the sending session, if this handler runs for a message from `tx.send`. Otherwise it is undefined. */
   readonly sender: string | undefined
   /** Makes private pushes, which only the recipient can read: `tx.to(member).push('hand', cards)`. */
   to(recipient: Recipient): Pusher<D['topics']> & Signaller<D['signals']>
   /**
-   * Sends messages, which run calls of the session `id`: `tx.send(lobby, 'lobby:main').finished(score)`. A message takes effect
-   * once and in order, after this transaction, or else returns to `onFailure`. Its reply is dropped.
+   * Sends messages, which run calls of the session `id`: `tx.send(lobby, 'lobby:main').finished(score)`. A message
+   * takes effect once and in order, after this transaction, or else is passed to the sender's `onFailure`. The call's
+   * reply is dropped.
    */
   send<T extends AnyType>(type: T, id: string, options?: SendOptions): Messages<T>
   /** Sends messages to a session whose type this app does not import: `tx.send<typeof lobby>('lobby:main')`. */
@@ -218,19 +251,23 @@ export interface TxMembers<S, D extends Declared = Undeclared>
    * with `wait_ended` if the wait was resolved or has timed out, or if the task is not running. The handler cannot catch that.
    */
   resolve(task: NameIn<D['tasks']>, wait: string, value?: unknown, options?: Keyed): void
-  /** Returns a stream, or undefined if it is not open. If the type has several streams, a check of `name` gives it its type. */
+  /**
+   * Returns the open stream with this id, or undefined. If the session type declares several streams, check the
+   * result's `name` to narrow its TypeScript type.
+   */
   stream(id: string): AnyStream<D['streams']> | undefined
   /** The session's open streams. */
   readonly streams: readonly AnyStream<D['streams']>[]
   /**
-   * Puts a user out who has come by a login. With the commit, the user's attachments end, and get no push of this handler.
-   * The user's next request asks `authorize` again, so also change the state from which that decides. Tickets stay valid.
-   * The session's listing loses the user's tag.
+   * Disconnects a user whom `authorize` has admitted. The user's attachments end when the transaction commits, and get
+   * none of this handler's pushes. The user's next request runs `authorize` again, so also change the state on which
+   * `authorize` decides. Tickets stay valid. The user's tag is removed from the session's listing.
    */
   expel(user: string | Member): void
   /**
-   * Replaces the session's listing, or removes it if it has no tags. Lists do not ask `authorize`, so remove a user's tag when
-   * you withdraw the user's access. `expel` does that, unless the handler sets the tag again afterwards.
+   * Sets how the session appears in `client.list`. A listing without tags removes the session from the lists of all
+   * tags. `client.list` does not run `authorize`, so remove a user's tag when you withdraw the user's access. `expel`
+   * does that, unless the handler sets the tag again afterwards.
    */
   setListing(listing: Listing): void
   /** Deletes the session. */
@@ -241,7 +278,7 @@ export interface TxMembers<S, D extends Declared = Undeclared>
 export interface Listing {
   /** Up to 32 tags of 1 to 261 bytes. The user ada may list the tag `user:ada`. Only back ends may list other tags. */
   tags: readonly string[]
-  /** A safe integer, such as `Date.now()`. A list begins with the highest. The default is 0. */
+  /** The sort key: a safe integer, such as `Date.now()`. `client.list` yields the highest first. The default is 0. */
   order?: number
   /** Up to 1 KiB of JSON. Whoever may list one of the tags can read it. */
   summary?: unknown
@@ -253,7 +290,10 @@ export type MigrationTx<C = {}, D extends Declared = Declared> = Tx<Record<strin
   shortenTTL(): void
 }
 
-/** One attempt of a task. It runs beside the session, which may change between any two of its reads. */
+/**
+ * The context of one attempt of a task. A task runs concurrently with the session's handlers, so the session may change
+ * between any two reads.
+ */
 export type TaskContext<Checkpoint = any, S = unknown, C = {}, Outgoing = any> = TaskMembers<Checkpoint, S, Outgoing> &
   Readers<C>
 
@@ -263,7 +303,7 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   readonly session: string
   readonly key: string
   readonly identity: string
-  /** Counts from 1, and again for each step. */
+  /** The number of this attempt, starting at 1. In a workflow, the count restarts for each step. */
   readonly attempt: number
   /** The same for all attempts. Pass it to services that deduplicate. */
   readonly idempotencyKey: string
@@ -271,18 +311,23 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   readonly traceparent?: string | undefined
   /** Aborts when the task is cancelled, times out or begins a wait, or the connection to its node ends. The result is then dropped. */
   readonly signal: AbortSignal
-  /** The last checkpoint of the earlier attempts, if any. A step's checkpoint ends with that step. */
+  /**
+   * The last checkpoint that an earlier attempt has saved, if any. A checkpoint that was saved inside a step is dropped
+   * when that step ends.
+   */
   readonly resume: Checkpoint | undefined
   /**
-   * Pushes a value of up to 1008 KiB to the session's clients, with the task's name as the topic. The session keeps it until the task
-   * has ended. It resolves before the commit, so that values which follow each other within 50 ms share one.
+   * Pushes a value of up to 1008 KiB to the session's clients, with the task's name as the topic. The session keeps the
+   * value until the task has ended. The promise resolves before the value is committed, so that values emitted within
+   * 50 ms can share one commit.
    */
   emit(value: unknown): Promise<void>
   /** Returns the values of a task's pushes that are committed, also those of earlier attempts. */
   output(name: string, options?: Keyed): ListReader<TaskOutput>
   /**
-   * Runs a handler of the session, also an internal one, after the earlier outputs. It takes effect once, but a later attempt
-   * makes its own calls. It rejects with the handler's AppError, or with `task_superseded` if the task was cancelled or a later attempt has begun.
+   * Runs a handler of the session, which may be internal, after the values that were emitted earlier. Each call takes
+   * effect once, but a later attempt of the task may make the call again. The promise rejects with the handler's
+   * AppError, or with `task_superseded` if the task was cancelled or a later attempt has begun.
    */
   call(name: string, input?: unknown): Promise<any>
   /** Saves progress for later attempts, and resolves when it is committed. */
@@ -292,27 +337,31 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   /** Resolves to a copy of the session's present state. */
   state(): Promise<S>
   /**
-   * Runs a step of a workflow, and resolves to its result once that is committed. When the task runs again, after a wait, a crash or a
-   * deploy, it gets the same result, and `run` is not called. The result is JSON of up to 1008 KiB, or undefined. The name has 1 to 256
-   * bytes, and differs from those of the task's other steps and waits.
+   * Runs a step of a workflow, and resolves to its result once that is committed. When the task runs again, after a
+   * wait, a crash or a deploy, it gets the same result, and `run` is not called. The result is JSON of up to 1008 KiB,
+   * or undefined. The name has 1 to 256 bytes, and differs from those of the task's other steps and waits.
    *
-   * `run` is called at least once. The task's `attempts`, `backoffMs` and `timeoutMs` apply to each step. After the last attempt, the
-   * step rejects with an AppError that has only the code and the message of the error. Uncaught, it ends the task without a retry.
+   * `run` is called at least once. The task's `attempts`, `backoffMs` and `timeoutMs` apply to each step. After the
+   * last attempt, the step rejects with an AppError that has only the code and the message of the error. If it is not
+   * caught, that error ends the task without a retry.
    *
-   * Await each step and wait before the next begins. Before the last of them, read, call and emit only inside steps. Otherwise the task
-   * ends with `step_misuse`. If the attempt ends first, as before a retry, the promise never settles.
+   * Await each step or wait before you begin the next. Until the last one has ended, read, call and emit only inside
+   * steps. Otherwise the task ends with `step_misuse`. If the attempt ends during the step, for example to be retried,
+   * the promise never settles.
    */
   step<Result>(name: string, run: StepFunction<Result>): Promise<Awaited<Result>>
   /**
-   * Runs up to 1,000 steps together, and resolves to their results when all have ended. A step that fails is retried without the
-   * others. It rejects like the first step in the list that has failed for good. These steps cannot emit, send or save checkpoints.
+   * Runs up to 1,000 steps concurrently, and resolves to their results when all have ended. A step that fails is
+   * retried without the others. If steps fail permanently, the promise rejects with the error of the first such step in
+   * the list. These steps cannot emit, send or save checkpoints.
    */
   all<Steps extends readonly NamedStep[] | []>(
     steps: Steps,
   ): Promise<{ -readonly [Index in keyof Steps]: ResultOf<Steps[Index]> }>
   /**
-   * Is a step that runs a handler of the session, also an internal one, and resolves to its reply. The handler takes effect once,
-   * however often the task runs. An AppError of the handler fails the step without a retry.
+   * Runs the session's handler `call`, which may be internal, as a workflow step, and resolves to the handler's reply.
+   * The handler takes effect once, however often the task runs. An AppError of the handler fails the step without a
+   * retry.
    */
   commit<Reply = any>(name: string, call: string, input?: unknown): Promise<Reply>
   /**
@@ -321,11 +370,14 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
    * again from its start.
    */
   waitFor<Value = unknown>(name: string, options: { timeoutMs: number }): Promise<Value | undefined>
-  /** Is `waitFor` without a value: the task continues after `ms`, or when a handler resolves the name. */
+  /**
+   * Pauses the task as `waitFor` does. The task continues after `ms` milliseconds, or earlier if a handler passes
+   * `name` to `tx.resolve`.
+   */
   sleep(name: string, ms: number): Promise<void>
   /**
-   * Whether the task had reached a step or a wait when this attempt began. With it, changed code can take the path that a running
-   * workflow has taken before.
+   * Reports whether an earlier attempt has reached the step or wait `name`. After you change a workflow's code, use
+   * this to keep running workflows on the path that they have already taken.
    */
   hasReached(name: string): boolean
 }
@@ -339,14 +391,20 @@ export type TaskOutcome<Result> =
       readonly error: { readonly code: string; readonly message: string }
     }
 
-/** An alarm, a task's result or a stream's end whose handler has failed, and will not be retried; or a message that has had no effect. */
+/**
+ * The argument of `onFailure`. It describes an alarm, a task's `done` or a stream's `close` that has failed and will
+ * not be retried, or a message to another session that has had no effect.
+ */
 export type FailedWork = {
   /** The name of the alarm, the task, the stream, or the receiver's call. */
   readonly name: string
   /** The key of the alarm or task, or the empty string. */
   readonly key: string
   readonly input: unknown
-  /** The error of the handler's last run, or why the message has returned. Its message has up to 256 bytes. */
+  /**
+   * The error of the handler's last run, or the reason why a message has had no effect. `error.message` has up to 256
+   * bytes.
+   */
   readonly error: { readonly code: string; readonly message: string }
 } & (
   | { readonly kind: 'alarm'; readonly outcome?: undefined; readonly to?: undefined }

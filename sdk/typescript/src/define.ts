@@ -24,14 +24,17 @@ import {
 } from './streams/definition.js'
 
 export interface CallOptions {
-  /** Only callers with the permission `internal` may call it. */
+  /** If true, only callers with the permission `internal` may call the handler. */
   internal?: boolean
 }
 
 export interface TaskOptions<Result, Done = Tx<any>> {
   /** Applies the outcome to the session, exactly once. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
   done?: (tx: Done, outcome: TaskOutcome<Result>) => unknown
-  /** The default is 5, for each step if the task has steps. Even with 1, the task runs again if its app is lost. */
+  /**
+   * The maximum number of attempts of the task, or of each step in a workflow. The default is 5. Even with 1, the task
+   * runs again if its app crashes or disconnects.
+   */
   attempts?: number
   /** The time limit of one attempt, or of one attempt of a step. The default is ten minutes. */
   timeoutMs?: number
@@ -105,12 +108,18 @@ export function task<Input, Result, Context = TaskContext<any, any>, Done = Tx<a
 // The compiler gives `tx` its type before it has looked at any handler. So that type comes only from the parts of a definition that
 // are data, and from the names of the handlers. This is why the inputs of alarms and tasks are declared apart from their handlers.
 
-/** The input of an alarm or a task that `inputs` lacks. Add it there: `inputs: { remind: shape<string>() }`. */
+/**
+ * The input type of an alarm or a task that has no entry in `inputs`. If a compiler error names this type, add the
+ * entry: `inputs: { remind: shape<string>() }`.
+ */
 export interface NotDeclaredInInputs {
   readonly notDeclaredInInputs: never
 }
 
-/** While the compiler resolves a `call(…)`, a part that the definition lacks is `never`. */
+/**
+ * `Part`, or `Default` if `Part` is `never`. While the compiler resolves a `call(…)`, it infers `never` for each part
+ * that the definition omits.
+ */
 export type Or<Part, Default> = NoInfer<[Part] extends [never] ? Default : Part>
 
 type InputOf<Inputs, Name> = Name extends keyof Inputs ? Parsed<Inputs[Name]> : NotDeclaredInInputs
@@ -118,7 +127,10 @@ type InputsOf<Inputs, Names extends string> = {
   [Name in Names]: Name extends keyof Inputs ? Accepted<Inputs[Name]> : undefined
 }
 
-/** What the handlers of a definition may pass. Without `topics`, they may push anything. */
+/**
+ * The names and value types that a definition's handlers may use for pushes, signals, alarms, tasks and streams. If the
+ * definition has no `topics`, handlers may push anything.
+ */
 export interface Declarations<
   Topics,
   Inputs,
@@ -140,9 +152,10 @@ type PartOf<Data, Name, Default> = Name extends keyof Data ? Data[Name] : Defaul
 type ValuesOf<Data, Name> = Name extends keyof Data ? { [Key in keyof Data[Name]]: Accepted<Data[Name][Key]> } : any
 
 /**
- * The `tx` of a handler in another file. `Data` is the type of an object with the definition's `state`, `collections`, `topics`,
- * `signals` and `memory`, or some of them: `defineSession({ ...data, calls })` and `TxOf<typeof data>`. It cannot come from the
- * session type itself, because that depends on the handlers. Alarms, tasks and streams are not checked.
+ * The type of `tx` for a handler that is written outside `defineSession`, such as in another file. `Data` is the type
+ * of an object with the definition's `state`, `collections`, `topics`, `signals` and `memory`, or some of them:
+ * `defineSession({ ...data, calls })` and `TxOf<typeof data>`. The type cannot be derived from the session type itself,
+ * because that depends on the handlers. Alarms, tasks and streams are not checked.
  */
 export type TxOf<Data> = Tx<
   PartOf<Data, 'state', {}>,
@@ -157,14 +170,17 @@ export type TxOf<Data> = Tx<
   }
 >
 
-/** The `view` of a query in another file. `Data` is as for `TxOf`. */
+/**
+ * The type of `view` for a query that is written outside `defineSession`. `Data` is the type of an object with the
+ * definition's `state` and `collections`.
+ */
 export type ViewOf<Data> = View<PartOf<Data, 'state', {}>, PartOf<Data, 'collections', {}>>
 
 /** The part of a definition that says how long its sessions live. */
 export interface Lifetime {
   /**
-   * A session expires when nobody has used it for so long, whoever has opened it: a second to 90 days, or 'never'. An existing session
-   * gets a longer TTL when it is next used, and a shorter one only by `tx.shortenTTL()` in `migrate`.
+   * How long a session lives after its last use, no matter who opened it: one second to 90 days, or 'never'. An
+   * existing session gets a longer TTL when it is next used, and a shorter one only by `tx.shortenTTL()` in `migrate`.
    */
   ttlSeconds: number | 'never'
 }
@@ -174,8 +190,8 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
   /** The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. */
   state?: S
   /**
-   * The version of what the handlers store: an integer, by default 0. Raise it for a change that the former app cannot read.
-   * An app never gets a session of a higher version.
+   * The version of the format of the stored data: an integer, by default 0. Raise it for a change that the previous
+   * release of your app cannot read. Nodes never give an app a session whose version is higher than the app's.
    */
   stateVersion?: number
   /** Lists and maps, for what is too large for the state. Each is a property of `tx`, `view` and a task's context. */
@@ -189,9 +205,10 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
   /** The `shape` of the presence of a tab. Presence does not pass through the app, so nothing checks its values. */
   presence?: Presence
   /**
-   * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. It runs when the
-   * object is first used, and again after a crash, a deploy, a move or an idle time. Put it before the handlers, so that the compiler knows its type in them.
-   * When the app drops the object, it calls its `Symbol.dispose` or `Symbol.asyncDispose`, if it has one.
+   * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. The
+   * function runs when the object is first used, and again after a crash, a deploy, a move or an idle time. Write
+   * `memory` above the handlers, so that the compiler can infer the object's type for them. When the app drops the
+   * object, it calls the object's `Symbol.dispose` or `Symbol.asyncDispose`, if there is one.
    */
   memory?: (view: View<Or<S, {}>, Or<C, {}>>) => M | Promise<M>
 }
@@ -199,8 +216,9 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
 /** The hooks of a definition, whose transactions have the type `Context`. Each takes effect once. */
 export interface Hooks<Context> {
   /**
-   * Runs once for each new session, whoever opens it, before `authorize` and all other handlers. `tx.identity` is the opener. If it
-   * throws, requests fail with `upgrade_failed`, and it is retried. It never runs for a session that is older than the hook.
+   * Runs once for each new session, whoever opens it, before `authorize` and all other handlers. `tx.identity` is the
+   * opener. If the hook throws, requests fail with `upgrade_failed`, and the hook is retried. It never runs for a
+   * session that was created before you added the hook.
    */
   onCreate?: (tx: Context) => unknown
   /**
@@ -213,8 +231,9 @@ export interface Hooks<Context> {
   /** Runs when the session's TTL has passed. The session then ends, unless the hook sets an alarm or starts a task. */
   onExpiry?: (tx: Context) => unknown
   /**
-   * Runs for an alarm, a `done` handler or a stream's `close` that has failed six times, or permanently, and for a message that has had no effect.
-   * Without this hook, or if it throws, the session keeps the failure until an operator retries or discards it.
+   * Runs for an alarm, a `done` handler or a stream's `close` that has failed six times, or permanently, and for a
+   * message that has had no effect. Without this hook, or if it throws, the session keeps the failed work until an
+   * operator retries or discards it.
    */
   onFailure?: (tx: Context, failure: FailedWork) => unknown
 }
@@ -228,8 +247,9 @@ type OutgoingOf<Stream> = Stream extends { send(message: infer Outgoing): void }
 export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries>
   extends Hooks<Tx<S, C, D>>, LoginHooks<S, C> {
   /**
-   * Converts a session of the lower version `from`, once and in one commit, before any other handler gets it. `tx.state` has the
-   * fields as they are stored, without defaults; `delete` removes one. If it throws, requests fail with `upgrade_failed`, and it is retried.
+   * Converts a session of the lower version `from`, once and in one commit, before any other handler gets it.
+   * `tx.state` has the fields as they are stored, without defaults; `delete` removes one. If `migrate` throws, requests
+   * fail with `upgrade_failed`, and `migrate` is retried.
    */
   migrate?: (tx: MigrationTx<C, D>, from: number) => unknown
   calls?: Calls & Handlers<Tx<S, C, D>>
@@ -247,15 +267,19 @@ export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, T
 
 type SignalHandler<Context, Value> = (live: Context, value: Value, from: Caller) => unknown
 
-/** The handlers that run beside the log, while the session has members. */
+/**
+ * The real-time parts of a definition: ticks and signal handlers, which run without a transaction while the session has
+ * members, and the hook that saves their changes.
+ */
 export interface LiveCode<S, C, D extends Declared, Signals> {
   /** Handles the signals of members. A value that its schema rejects is dropped and logged. */
   onSignal?: { [Name in keyof Signals]?: SignalHandler<Live<D>, Parsed<Signals[Name]>> }
   /** `run` is called `hz` times a second, at most 120. */
   tick?: { hz: number; run: (live: Live<D>) => unknown }
   /**
-   * Copies the memory into the state. It runs at the end of each handler that has used `tx.memory`, in the same commit. For the
-   * changes of ticks and signals, it also runs before a planned move, before the app leaves, and before the last member's `onLeave`.
+   * Copies the memory into the state. It runs at the end of each handler that has used `tx.memory`, in the same commit.
+   * To save the changes of ticks and signal handlers, it also runs before a planned move, before the app shuts down,
+   * and before the last member's `onLeave`.
    */
   saveMemory?: (tx: Tx<S, C, D>) => unknown
 }
@@ -326,7 +350,10 @@ export interface Definition<
 /** An adapter's definition may have a function under this key. It gets the `tx` of each call, alarm and hook before the handler does. */
 export const beforeHandler = Symbol('beforeHandler')
 
-/** The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a union of names. `streams` is a StreamTypes. */
+/**
+ * The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a
+ * union of names. `streams` has the argument and message types of each stream.
+ */
 export interface Types {
   state: any
   collections: any
@@ -344,14 +371,14 @@ const hookNames = ['onCreate', 'onJoin', 'onLeave', 'onExpiry', 'onFailure'] as 
 
 /** The result of `defineSession`. Pass it to `serve`, and its type to `client.session`. */
 export class SessionType<T extends Types = Types> {
-  /** Exists only for the compiler. */
+  /** Carries the session's types for the compiler. The property does not exist at run time. */
   declare readonly types: T
   readonly ttlSeconds: number | 'never'
   readonly shape: StateShape
   readonly stateVersion: number
   readonly migrate: ((tx: any, from: number) => unknown) | undefined
   readonly collections: ReadonlyMap<string, Collection>
-  /** Undefined if any topic may be pushed. */
+  /** The schema of each topic, or undefined if any topic may be pushed. */
   readonly topics: ReadonlyMap<string, Schema> | undefined
   readonly inputs: ReadonlyMap<string, Schema>
   readonly calls: ReadonlyMap<string, Handler<Tx<any>, any, unknown>>

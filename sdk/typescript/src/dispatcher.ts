@@ -28,7 +28,7 @@ import { Usage } from './usage.js'
 
 const noState = toState({})
 
-/** The kinds of runs whose error goes to a caller. */
+/** The kinds of handler runs whose error is returned to a caller. */
 const requestKinds = new Set(['call', 'query', 'stream_open', 'stream_message', 'stream_end'])
 
 const toAppError = (failure: Failure | undefined) => failure && new AppError(failure.code, failure.message)
@@ -38,8 +38,9 @@ export class Dispatcher {
   readonly rooms: Rooms
   readonly #usage: Usage
   readonly #active = new Map<number, Cancellation>()
-  readonly #leases = new Map<number, Lease>() // of the active runs that may use a memory
-  // A run or a task waits for at most one ack, page or reply.
+  readonly #leases = new Map<number, Lease>() // the memory that each active run holds, by run id
+  // The callbacks that wait for a response of the node, by the id of the run or task. Each has at most one request
+  // pending.
   readonly #pending = new Map<number, (error?: Error, page?: Page) => void>()
 
   /** `onIdle` is called whenever the last active run or task ends. */
@@ -56,7 +57,7 @@ export class Dispatcher {
     return this.#active.size === 0
   }
 
-  /** Takes a message of the node. It ignores those that concern the connection, and unknown types. */
+  /** Handles a message from the node. Ignores messages about the connection itself, and those of unknown types. */
   handle(message: NodeMessage): void {
     switch (message.type) {
       case 'run':
@@ -83,7 +84,8 @@ export class Dispatcher {
 
   #startRun(run: RunMessage): void {
     const { cache } = this.runtime
-    let state = isLogin(run) ? noState : cache.get(run.session, run.version) // a stranger's login must not displace a cached state
+    // Login hooks bypass the cache, so that a user who has no access cannot evict a cached state.
+    let state = isLogin(run) ? noState : cache.get(run.session, run.version)
     if (run.state && !isLogin(run)) {
       state = toState(run.state)
       cache.set(run.session, run.version, state)
@@ -141,7 +143,8 @@ export class Dispatcher {
     )
   }
 
-  // Tells the node that isolated work begins, and returns false if the work is cancelled.
+  // Tells the node that a run or task with `isolate` begins, so that the node can attribute a crash to it. Returns
+  // false if the work was cancelled.
   async #announceStart(id: number, cancellation: Cancellation): Promise<boolean> {
     if (cancellation.cancelled) return false
     this.outbox.send(`{"type":"started","id":${id}}`)
@@ -191,8 +194,8 @@ export class Dispatcher {
     )
   }
 
-  // If the process dies, the node blames the run that has started and has no result. So both messages are
-  // written before the next isolated run begins.
+  // Executes a run that may have crashed an app before. If the process dies, the node blames the run that has sent
+  // `started` but no `result`. So both messages are written before the next isolated run begins.
   async #executeIsolated(run: RunMessage, state: State, cancellation: Cancellation): Promise<void> {
     if (!(await this.#announceStart(run.id, cancellation))) return
     await new Promise<void>(resolve => {
@@ -226,7 +229,8 @@ export class Dispatcher {
       this.runtime.log.error(`baton: ${kind} ${work.name} of ${JSON.stringify(work.session)} threw:`, thrown)
   }
 
-  // The result of a run also tells the node of the memories that were lost, if it has room for them.
+  // Sends a result, and ends the work. Unless it is large, a run's result also reports which sessions' memories have
+  // lost unsaved changes.
   #sendResult(work: RunMessage | TaskMessage, result: string): void {
     const losses = work.type === 'run' && result.length < maxMessageBytes / 4 && this.runtime.memories.takeLosses()
     this.outbox.send(losses ? `${result.slice(0, -1)},"losses":${losses}}` : result)
@@ -250,7 +254,7 @@ export class Dispatcher {
     }
   }
 
-  // Sends a message, and waits for the node's ack or page.
+  // Sends a message for the run or task `id`, and waits for the node's response.
   #ask(id: number, message: string): Promise<Page> {
     return new Promise((resolve, reject) => {
       this.#pending.set(id, (error, page = {}) => (error ? reject(error) : resolve(page)))

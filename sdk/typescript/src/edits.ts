@@ -2,13 +2,20 @@ import type { Page, Selection } from './protocol.js'
 import { LimitError } from './refusals.js'
 import { runHasEnded } from './strays.js'
 
-/** Sends a run's new edits, as JSON texts, with a read, and resolves to the node's response. `isLoad` marks a read that builds a memory. */
+/**
+ * Reads from a collection at the node. `edits` are the run's unsent edits as JSON texts, which the node applies first.
+ * `isLoad` is true if the read is for building the session's memory.
+ */
 export type Fetch = (selection: Selection, edits: readonly string[], isLoad?: boolean) => Promise<Page>
 
-// The node takes 3 MiB of values from a handler, which is 4 MiB in base64.
+// The limit on one run's edits, as JSON. It leaves room for the 3 MiB of values that the node accepts from a handler,
+// which take 4 MiB in base64.
 const maxEditBytes = 6 << 20
 
-/** The edits of one run that the node does not have yet, and the run's reads. Reads are sent one at a time. */
+/**
+ * Buffers one handler run's edits of collections until the next read or the result carries them to the node. Sends the
+ * run's reads one at a time.
+ */
 export class Edits {
   readonly #fetch: Fetch
   readonly #unsent: string[] = []
@@ -27,7 +34,10 @@ export class Edits {
     this.#unsent.push(text)
   }
 
-  /** The read sees the edits that were added before this call. */
+  /**
+   * Reads from a collection, after the earlier reads have ended. The read sees the edits that were added before this
+   * call.
+   */
   read<T>(selection: Selection, convert: (page: Page) => T): Promise<T> {
     const seen = this.#sent + this.#unsent.length
     this.#pendingReads++
@@ -45,13 +55,16 @@ export class Edits {
     return result
   }
 
-  /** Throws if a read is under way. The handler's changes may then rest on a promise in place of a value. */
+  /**
+   * Throws if a read is still pending. The handler has then missed an `await`, and may have used a promise in place of
+   * a value.
+   */
   checkAwaited(): void {
     if (this.#pendingReads > 0)
       throw new Error('the handler has returned before a read of a collection had ended: await the read')
   }
 
-  /** Ends the run, and returns the edits for its result. */
+  /** Refuses further reads, and returns the unsent edits, which belong in the run's result. */
   end(): readonly string[] {
     this.#ended = true
     return this.#unsent

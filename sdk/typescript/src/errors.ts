@@ -28,19 +28,22 @@ export class PermanentError extends Error {
 
 const maxMessageLength = 1000
 const maxCauses = 8
-// The getters of an error could produce causes without end.
+// Bounds the walk over an error's causes, because a getter could produce new causes forever.
 const maxErrorsVisited = 1000
 
 /**
- * Converts a thrown value for the node. Of its causes only the codes leave the app, and the stack stays here.
+ * Converts a thrown value to the Failure that is sent to the node. The stack is not sent, and of the causes only the
+ * codes are.
  *
- * A request, which is a call or a query, fails with the code of a refusal, because its caller may be a task, and gets no
- * causes. Other handlers fail with handler_error.
+ * An AppError keeps its code. With `isRequest`, as for a call or a query, so does an InvalidValueError or a LimitError,
+ * even a wrapped one, because the caller may be a task and does not see the causes. Anything else becomes
+ * `handler_error`.
  */
 export function toFailure(thrown: unknown, isRequest = false): Failure {
   const errors = listCauses(thrown)
   const coded = thrown instanceof AppError ? thrown : isRequest ? errors.find(isRefusal) : undefined
-  // Users get the text that goes with a code, so it must not be that of an error which only wraps a refusal.
+  // Users see the message of an error that has a code. So use that error's own message, not that of an error that wraps
+  // it.
   const codedText = coded instanceof InvalidValueError ? coded.summary : coded?.message
   const text = codedText ?? (thrown instanceof Error ? thrown.message : thrown)
   const message =
@@ -54,7 +57,8 @@ export function toFailure(thrown: unknown, isRequest = false): Failure {
 }
 
 function hasCode(error: Error): error is Error & { code: unknown } {
-  // The client is a bundle of its own, so there is more than one class BatonError.
+  // Compare the name instead of using instanceof: the client is bundled separately, so there are several BatonError
+  // classes.
   return error instanceof AppError || isRefusal(error) || error.name === 'BatonError'
 }
 

@@ -1,4 +1,5 @@
-// A task's journal has the outcomes of its steps and waits. Each key is a name with a prefix.
+// A task's journal stores the outcomes of its steps and waits. Each key is one of these prefixes, followed by the name
+// of the step or wait.
 import type { Channel } from './collections.js'
 import type { StepOutcome } from './context.js'
 import type { JournalEntry, Page } from './protocol.js'
@@ -7,7 +8,7 @@ import { InvalidValueError } from './refusals.js'
 export const stepPrefix = 'step:'
 export const waitPrefix = 'wait:'
 
-/** Throws unless a name would reach the node as it is. The node checks its length. */
+/** Throws unless `name` is a string of valid Unicode. The node checks its length. */
 export function checkStepName(name: string): void {
   if (typeof name !== 'string' || /\p{Surrogate}/u.test(name))
     throw new InvalidValueError("the name of a step or a wait is a string of valid Unicode, such as 'charge'")
@@ -18,7 +19,9 @@ export function keyOfName(prefix: typeof stepPrefix | typeof waitPrefix, name: s
   return prefix + name
 }
 
-/** Resolves to the outcomes of a task by name, in the order in which they were first recorded. */
+/**
+ * Reads the outcomes of a task's steps and waits. Returns them by name, in the order in which they were first recorded.
+ */
 export async function readJournal(
   channel: Channel,
   task: { name: string; key: string },
@@ -28,7 +31,8 @@ export async function readJournal(
   do {
     page = await channel.read({ steps: task, after: page?.items!.at(-1)!.key, limit: 1000 }, page => page)
     for (const { key, value } of page.items ?? []) {
-      // The steps come first. A handler may have resolved the name of a step, which has no effect.
+      // If a step and a wait have the same name, keep the step, which sorts first. Such a wait exists if a handler has
+      // passed a step's name to `tx.resolve`, which has no effect.
       const name = key!.slice(key!.indexOf(':') + 1)
       if (!entries.has(name)) entries.set(name, value as JournalEntry)
     }

@@ -1,19 +1,20 @@
 import { parseExactly } from './client/integers.js'
 import { InvalidValueError } from './refusals.js'
 
-// The node closes the connection if it cannot parse a message, which happens at 10,000 levels.
+// How deeply a value may be nested. At 10,000 levels the node could not parse the message, and would close the
+// connection.
 const maxDepth = 1000
 
 /**
- * Returns the JSON text of a value, or undefined for undefined. It throws a TypeError that names `subject` unless the value
- * would come back as it is. That holds for null, booleans, strings, finite numbers, and arrays and plain objects of those, up
- * to 1,000 levels deep. A property that is undefined is left out.
+ * Returns the JSON text of a value, or undefined for undefined. It throws a TypeError that names `subject` unless the
+ * value would survive a round trip through JSON unchanged. That holds for null, booleans, strings, finite numbers, and
+ * arrays and plain objects of those, up to 1,000 levels deep. A property that is undefined is left out.
  */
 export function encode(value: unknown, subject: string): string | undefined {
   return encodeChecked(value, subject, true)
 }
 
-/** Is `encode` for a value that only goes out to clients. It also takes objects without a prototype. */
+/** Like `encode`, but also accepts objects without a prototype. It is meant for values that only clients read. */
 export function encodeForClients(value: unknown, subject: string): string | undefined {
   return encodeChecked(value, subject, false)
 }
@@ -30,7 +31,7 @@ function encodeChecked(value: unknown, subject: string, isStored: boolean): stri
   return hasNegativeZero ? stringifyExactly(value) : JSON.stringify(value)
 }
 
-/** Is `encode` for a value that must be present, such as an item. */
+/** Like `encode`, but throws for undefined. */
 export function encodeDefined(value: unknown, subject: string): string {
   if (value === undefined) throw new InvalidValueError(`${subject} is not JSON: it is undefined; use null`)
   return encode(value, subject)!
@@ -43,10 +44,11 @@ export function encodeParsed(value: unknown): string {
   return hasNegativeZero || loss ? stringifyExactly(value) : JSON.stringify(value)
 }
 
-// findLoss sets this, so that one walk over a value is enough.
+// Whether the value being encoded contains -0. findLoss sets it as a side effect, which saves a second walk over the
+// value.
 let hasNegativeZero = false
 
-/** Is JSON.stringify, which writes -0 as 0 and refuses a bigint, for values that may contain those. */
+/** Like JSON.stringify, but preserves -0, and writes a bigint as an integer. */
 function stringifyExactly(value: unknown): string {
   if (typeof value === 'bigint') return String(value)
   if (Array.isArray(value)) return `[${value.map(stringifyExactly)}]`
@@ -55,7 +57,7 @@ function stringifyExactly(value: unknown): string {
   return `{${members.map(([key, member]) => `${JSON.stringify(key)}:${stringifyExactly(member)}`)}}`
 }
 
-// It would come back with the keys of Object.prototype, such as `constructor`, which its user wanted to avoid.
+// An object without a prototype cannot be stored: once parsed again, it would inherit keys such as `constructor`.
 const bareObject = 'an object without a prototype; use a collection of the kind map, or copy it with { ...object }'
 const tooDeep = `it is circular, or nested more than ${maxDepth} levels deep`
 
@@ -91,7 +93,7 @@ function findLoss(value: unknown, depth: number, isStored: boolean): Loss | unde
   }
 }
 
-// Also accepts the objects and arrays of other realms, in which some test runners execute their tests.
+// Reports whether a value is a plain object or array, even one from another realm, as some test runners create.
 function isPlain(value: object): boolean {
   const prototype = Object.getPrototypeOf(value)
   if (Array.isArray(value)) return Array.isArray(prototype)
@@ -122,12 +124,18 @@ function describe(value: unknown): string {
   return `${/^[AEIO]/.test(name) ? 'an' : 'a'} ${name}; use ${advice}`
 }
 
-/** Parses a stored value. An integer that a number would round, which another language has stored, becomes a bigint. */
+/**
+ * Parses a stored value. An integer that a number cannot hold exactly, as a handler in Go or Python may store, becomes
+ * a bigint.
+ */
 export function decode(text: string | undefined): unknown {
   return text === undefined ? undefined : parseExactly(text)
 }
 
-/** Returns the JSON text of `fields`, which must not be empty, with a further member that is given as text. */
+/**
+ * Returns the JSON text of `fields` with one more property, `name`, whose value `text` is already JSON. `fields` must
+ * not be empty.
+ */
 export function withMember(fields: object, name: string, text: string | undefined): string {
   return text === undefined ? JSON.stringify(fields) : `${JSON.stringify(fields).slice(0, -1)},"${name}":${text}}`
 }

@@ -14,8 +14,8 @@ export function isLogin(run: RunMessage): boolean {
 }
 
 /**
- * Runs `authorize` or `authorizeOpen`, and resolves to the reply. The node sends the state only to a hook that reads it:
- * runLogin resolves to undefined if the hook has tried that, and `run` has none.
+ * Runs `authorize` or `authorizeOpen`, and resolves to the reply for the node. Resolves to undefined if the hook has
+ * read `state` but `run` does not include the state. The node then sends the run again, with the state.
  */
 export async function runLogin(
   type: SessionType,

@@ -1,12 +1,15 @@
-// The hooks that decide what a login gives.
+// The hooks `authorize` and `authorizeOpen`, which decide what a logged-in user may do with a session.
 import type { Readers } from './collections.js'
 
-/** Each permission includes those before it: read pushes and run queries; also call; also close the session. */
+/**
+ * What a user may do in a session. `listen` allows reading pushes and running queries, `call` also allows calls, and
+ * `close` also allows closing the session.
+ */
 export type Permission = 'listen' | 'call' | 'close'
 
 export type Claims = Readonly<Record<string, any>>
 
-/** A logged-in user who wants a session. */
+/** A logged-in user who asks to open or use a session. */
 export interface Applicant {
   /** The session's id, such as `doc:7`. */
   readonly id: string
@@ -14,7 +17,7 @@ export interface Applicant {
   readonly user: string
   /** The claims of the user's JSON Web Token, such as roles. The node has verified them. Other credentials may have none. */
   readonly claims: Claims
-  /** Aborts when the node no longer waits, after two seconds at most. */
+  /** Aborts when the node stops waiting for the hook's result, after two seconds at most. */
   readonly signal: AbortSignal
 }
 
@@ -24,7 +27,7 @@ export type Login<S, C = {}> = LoginMembers<S> & Readers<C>
 export interface LoginMembers<S> extends Applicant {
   /** The identity with which the session was opened, or the empty string. */
   readonly opener: string
-  /** The state, with all acknowledged calls. */
+  /** The session's state, including the effects of all acknowledged calls. */
   readonly state: Readonly<S>
 }
 
@@ -32,9 +35,12 @@ type Answer<T> = T | false | null | undefined | Promise<T | false | null | undef
 
 export interface LoginHooks<S, C> {
   /**
-   * Returns what a logged-in user without a ticket may do in an existing session, or false. Without this hook a login
-   * gives nothing. It must change nothing, and may run several times. Nodes use a permission again for up to five seconds,
-   * and a page that was admitted stays until `tx.expel`, a revocation or its next token. An AppError refuses the user with that error.
+   * Returns what a logged-in user without a ticket may do in an existing session, or false. Without this hook, such
+   * users are refused. The hook must change nothing, and may run several times. Throw an AppError to refuse the user
+   * with that error.
+   *
+   * Nodes cache a permission for up to five seconds. A page that was admitted keeps its access until `tx.expel`, a
+   * revocation or its next token.
    */
   authorize?: (login: Login<S, C>) => Answer<Permission>
   /**

@@ -8,7 +8,10 @@ export function memberOf(id: string): Member {
   return { id, identity: id.startsWith('~~') ? id.slice(1) : id.startsWith('~') ? '' : id }
 }
 
-/** Returns the id of a recipient's member or tab. It throws a TypeError for anything else, which must never reach all members. */
+/**
+ * Returns the id of a recipient's member or tab. Throws a TypeError for an invalid recipient, so that a private message
+ * never goes to all members by mistake.
+ */
 export function recipientId(recipient: Recipient): string {
   const id =
     typeof recipient === 'string'

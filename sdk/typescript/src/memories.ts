@@ -2,9 +2,9 @@ import type { Logger } from './logger.js'
 import { type LossReason, Memory, minBytes } from './memory.js'
 import type { FreeMessage } from './protocol.js'
 
-/** How long a memory outlives the connection to its node, which may have been only interrupted. */
+/** How long a session's memory is kept after the connection to its node has ended, in case the node reconnects. */
 const orphanMs = 30_000
-/** The node takes so many losses with one result. */
+/** The maximum number of reports of lost memories that the node accepts with one result. */
 const maxUnreportedLosses = 256
 
 const lossReasons = { ended: undefined, released: 'owner_lost', replaced: 'replaced' } as const
@@ -18,21 +18,24 @@ interface Entry {
   readonly key: string
   readonly session: string
   readonly memory: Memory
-  /** The room and the runs that use the memory now. */
+  /** How many rooms and handler runs are using the memory now. */
   users: number
-  /** Stands for the connection that has used the memory last. */
+  /** Identifies the connection that last used the memory. */
   link: object
-  /** Is set if the memory is to be freed when it has no user. */
+  /** Set if the memory must be freed as soon as no room or run uses it. */
   end?: { reason: LossReason | undefined } | undefined
 }
 
-/** A memory that stays until `release` is called. */
+/** A hold on a session's memory, which is not evicted until `release` is called. */
 export interface Lease {
   readonly memory: Memory
   release(): void
 }
 
-/** Holds the memories of all sessions within a number of bytes. It drops those without a user, least recently used first. */
+/**
+ * Holds the `memory` objects of all sessions, up to `maxBytes` in total. Evicts those that are not in use, least
+ * recently used first.
+ */
 export class Memories {
   readonly #all = new Map<string, Entry>()
   /** The memories whose connection has ended, by session. */
@@ -45,7 +48,10 @@ export class Memories {
     private readonly log: Logger,
   ) {}
 
-  /** Returns the memory for a run. Each owner of a session has its own, so that a former owner cannot disturb the present one. */
+  /**
+   * Leases a session's memory for a handler run. Each epoch of a session has a separate memory, so that runs from a
+   * former owner cannot change the current one.
+   */
   lease(work: Work, link: object): Lease {
     const entry = this.#use(work, link)
     entry.users++
@@ -58,11 +64,11 @@ export class Memories {
     }
   }
 
-  /** Is `lease` for a room. It returns undefined if the memories that are in use have used up the bytes. */
+  /** Like `lease`, for a room. Returns undefined if the other memories that are in use already take up `maxBytes`. */
   leaseForRoom(work: Work, link: object): Lease | undefined {
     const { memory, release } = this.lease(work, link)
     if (this.#bytes - memory.bytes >= this.maxBytes) return void release()
-    this.#bytes += minBytes // for a memory that is yet to be built
+    this.#bytes += minBytes // reserves space for a memory that is not built yet
     return {
       memory,
       release: () => {
@@ -72,7 +78,7 @@ export class Memories {
     }
   }
 
-  /** Returns the app's object for a session, or undefined if it is not built. It does not count as a use. */
+  /** Returns a session's `memory` object, or undefined if it is not built. Does not affect the order of eviction. */
   peek(session: string): unknown {
     return [...this.#all.values()].filter(entry => entry.session === session).at(-1)?.memory.value
   }
@@ -99,7 +105,10 @@ export class Memories {
     for (const entry of this.#all.values()) this.#drop(entry, undefined)
   }
 
-  /** Returns the losses of which no node knows yet as a JSON text, or undefined if there are none. */
+  /**
+   * Returns the unreported losses of unsaved memory changes as JSON text, and clears the list. Returns undefined if
+   * there are none.
+   */
   takeLosses(): string | undefined {
     return this.#losses.length === 0 ? undefined : JSON.stringify(this.#losses.splice(0))
   }
@@ -142,7 +151,8 @@ export class Memories {
     this.log.error(
       `baton: the memory of ${JSON.stringify(session)} has lost the changes since its last save (${reason})`,
     )
-    // A node that replaces an app counts that loss itself.
+    // The reason `replaced` is not reported, because the node that gave the session to another app has counted that
+    // loss.
     if (reason !== 'replaced' && this.#losses.length < maxUnreportedLosses) this.#losses.push({ session, reason })
   }
 
@@ -156,7 +166,8 @@ export class Memories {
     entry.memory.discard(reason)
   }
 
-  // A memory that is not built has no bytes, so the number of entries is bounded too.
+  // Drops unused memories until the rest fit. The number of entries is limited too, because a memory that is not built
+  // counts as 0 bytes.
   #evict(): void {
     const isFull = () => this.#bytes >= this.maxBytes || this.#all.size > this.maxBytes / minBytes
     if (!isFull()) return
@@ -172,7 +183,9 @@ function keyOf({ session, epoch }: Work): string {
   return `${epoch} ${session}`
 }
 
-/** Lets a memory release what it holds, if it has a method for that. */
+/**
+ * Calls the value's `Symbol.asyncDispose` or `Symbol.dispose` method, if it has one, and passes any error to `onError`.
+ */
 function dispose(value: any, onError: (thrown: unknown) => void): void {
   try {
     const method = value?.[Symbol.asyncDispose] ?? value?.[Symbol.dispose]

@@ -12,20 +12,30 @@ import { Transaction } from './transaction.js'
 /** Runs the handler once. */
 export type Attempt = (fetch: Fetch, finish: (outcome: Outcome) => void, access: MemoryAccess) => void
 
-/** The handlers that have used the memory, by type. It is built before they begin. */
+/**
+ * For each session type, the handlers that have used the memory before. For their later runs, the memory is built in
+ * advance.
+ */
 const memoryUsers = new WeakMap<SessionType, Set<string>>()
 
 /**
- * One run in a session whose type has memory. The memory is built only if the handler uses it. A handler cannot wait for that, so
- * if the build is asynchronous, `peek` ends the attempt, and the handler runs again after the build.
+ * One handler run in a session whose type declares `memory`. The memory is built only if the handler uses it.
+ * `tx.memory` is synchronous, so if the build is asynchronous, the access throws, and the handler runs again after the
+ * build.
  */
 export class MemoryRun {
   #loan: Loan | undefined
   #failure: { thrown: unknown } | undefined
-  /** Is set once an asynchronous build has begun. It does not reject. */
+  /**
+   * Resolves when an asynchronous build of the memory has ended, and never rejects. Undefined until such a build
+   * begins.
+   */
   #building: Promise<void> | undefined
   #lastRead: Promise<unknown> = Promise.resolve()
-  /** What the handler has read. It may have put that into the memory. */
+  /**
+   * The pages of items that the handler has read. They count towards the memory's size, because the handler may have
+   * kept them there.
+   */
   readonly #pages: Page[] = []
 
   constructor(
@@ -55,7 +65,8 @@ export class MemoryRun {
     return `${this.run.kind} ${this.run.name}`
   }
 
-  // A build that has failed fails only a handler that uses the memory.
+  // Runs the handler after the memory's build has ended. If the build has failed, the handler fails only if it uses the
+  // memory.
   #attemptAfterBuild(fetch: Fetch): void {
     if (this.cancellation.cancelled) return this.finish({ ok: false, thrown: this.cancellation.signal.reason })
     if (this.#failure && this.run.kind === 'load') return this.finish({ ok: false, thrown: this.#failure.thrown })
@@ -76,7 +87,8 @@ export class MemoryRun {
       if (mustRepeat) throw repeatError()
       return this.#builtValue()
     }
-    // The node cannot take edits back. So the memory, which must not see them, is built before it gets any.
+    // Build the memory before any edits are sent. The build must not see this run's edits, and the node cannot undo
+    // them.
     const read = async (selection: Selection, edits: readonly string[]) => {
       if (edits.length > 0) {
         this.#build()
@@ -123,14 +135,18 @@ export class MemoryRun {
     if (this.cancellation.cancelled) loan?.fail('not_committed')
     else if (!outcome.ok) loan?.fail('handler_failed')
     else {
-      // A memory that is built later, or that another app has, must be able to tell that the collections have changed.
+      // Ask the node for a new state version, so that other copies of the memory, such as in another app, are
+      // recognized as stale.
       if (loan ? loan.isChanged : outcome.effects.edits?.length) outcome.effects.advance = true
       loan?.succeed(loan.isChanged ? growthOf(this.base, outcome) + lengthOfPages(this.#pages) : 0)
     }
     this.finish(outcome)
   }
 
-  /** Begins the build, unless it has begun before. It ends by setting `#loan` or `#failure`. */
+  /**
+   * Starts to build the memory, unless a build has already started. The build sets `#loan` on success, and `#failure`
+   * otherwise.
+   */
   #build(): void {
     if (this.#loan || this.#failure || this.#building) return
     const { type, run, base, cancellation, memory } = this,
@@ -151,7 +167,7 @@ export class MemoryRun {
     const keep = (value: unknown) => {
       reads.end()
       if (cancellation.cancelled) {
-        // another run may have begun
+        // Do not keep the value, because another run of the session may have begun.
         keeper.free(value)
         return fail(cancellation.signal.reason)
       }
@@ -170,7 +186,8 @@ export class MemoryRun {
     }
   }
 
-  // The handler and the build may read at the same time, but a run has one read at a time.
+  // Queues a read. The handler and the memory's build may read concurrently, but the node allows a run only one read at
+  // a time.
   #fetchInTurn(selection: Selection, edits: readonly string[], isLoad = false): Promise<Page> {
     const page = this.#lastRead.then(() => this.fetch(selection, edits, isLoad))
     this.#lastRead = page.catch(() => {})

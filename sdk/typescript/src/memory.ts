@@ -1,6 +1,7 @@
 import type { RunMessage } from './protocol.js'
 
-// The node may drop the results of a whole batch of runs, and then continues from the version before them.
+// How many state versions a memory keeps track of. The node may drop the results of a whole batch of runs, and then
+// continues from the version before them.
 const maxVersions = 64
 
 // Parsed values take several times the length of their JSON.
@@ -15,14 +16,17 @@ export function estimateBytes(sourceLength: number): number {
 /** Why a memory was dropped before its changes were saved; see docs/reference/rooms.md. */
 export type LossReason = 'handler_failed' | 'not_committed' | 'state_changed' | 'owner_lost' | 'replaced'
 
-/** A value may have a method of this name. It is called before each run, and whenever a tick or a signal handler takes the value. */
+/**
+ * The key of an optional method of a memory object. The method is called before each handler run, and whenever a tick
+ * or a signal handler reads `live.memory`.
+ */
 export const beforeUse = Symbol('beforeUse')
 
-/** Whoever keeps a memory. */
+/** The limits and callbacks that a Memory gets from the cache that holds it. */
 export interface Keeper {
-  /** Bounds the estimate of a memory that is being built. */
+  /** The largest estimated size that a memory may reach while it is being built. */
   readonly maxBytes: number
-  /** Is called with each change of `bytes`. */
+  /** Called with the difference in bytes whenever the memory's estimated size changes. */
   resized(bytes: number): void
   lost(reason: LossReason): void
   /** Is called once for each value that was built, when it is no longer used. */
@@ -30,32 +34,42 @@ export interface Keeper {
 }
 
 /**
- * The object that a session keeps in this process. It is valid only for certain versions of the state: the one from which it was
- * built, and those that runs on it have produced. A run that changes it leaves only its own version.
+ * Holds the object that a session type's `memory` function has built for one session. The object is valid only for
+ * certain versions of the state: the version from which it was built, and those that later runs with the object have
+ * produced. After a run changes the object, it is valid only for that run's new version.
  */
 export class Memory {
   value: unknown
-  /** An estimate from the data that has gone into the value, and that the session still stores. */
+  /** The estimated size of `value`, based on the stored data from which it was built and updated. */
   bytes = 0
-  /** The value may have changes that the state lacks. */
+  /** True if `value` may have changes that are not saved to the session's state yet. */
   isUnsaved = false
   #versions: string[] = []
-  /** The versions for which the value was valid before its latest changes. */
+  /** The state versions for which `value` was valid before its latest changes. */
   #formerVersions: string[] = []
-  /** The key of the latest run that has changed the value, until a later run shows that it was committed. */
+  /**
+   * The idempotency key of the latest run that changed `value`. It is cleared when a later run shows that the change
+   * was committed.
+   */
   #unconfirmed: string | undefined
-  /** The key of a run whose change was taken for committed without such proof. */
+  /**
+   * The idempotency key of a run whose change to `value` is assumed, but not known, to be committed. If the node
+   * repeats that run, `value` is discarded.
+   */
   #presumed: string | undefined
   #isBuilt = false
   #generation = 0
   /** The room that runs on the memory. Only its identity matters. */
   #room: object | undefined
-  /** A run has found the value valid since the room began. From then on the node lets no other app change the session. */
+  /**
+   * True once a run has found `value` up to date since the room started. From then on, the node lets no other app
+   * change the session.
+   */
   #isExclusive = false
 
   constructor(readonly keeper: Keeper) {}
 
-  /** Reports whether there is a value. It may include changes whose commit is pending. */
+  /** Whether `value` has been built. It may include changes that are not committed yet. */
   get isBuilt(): boolean {
     return this.#isBuilt
   }
@@ -81,8 +95,9 @@ export class Memory {
   }
 
   /**
-   * Is called before each run, and discards a value that the run must not use. `leadsState` is true if the value is saved to the
-   * state. While a room has such a value to itself, an unknown version is only the node's new name for the state.
+   * Called before each run, to discard `value` if it does not match the run's state version. `leadsState` is true if
+   * the type has `saveMemory`. In that case, while no other app can change the session, an unknown version is accepted:
+   * the node has only given the same state a new version.
    */
   prepareFor(run: RunMessage, leadsState: boolean): void {
     if (!this.#isBuilt) return
@@ -99,7 +114,10 @@ export class Memory {
     this.#isExclusive = this.#room !== undefined
   }
 
-  /** `sourceLength` is the length of the JSON from which the value was built. */
+  /**
+   * Stores a value that was just built from the state `version`. `sourceLength` is the length of the JSON that the
+   * build has read.
+   */
   set(value: unknown, version: string, sourceLength: number): void {
     this.discard()
     this.value = value
@@ -109,7 +127,7 @@ export class Memory {
     this.#grow(estimateBytes(sourceLength))
   }
 
-  /** With a `reason`, unsaved changes count as a loss. */
+  /** Drops and frees the value. If a `reason` is given and the value has unsaved changes, reports their loss. */
   discard(reason?: LossReason): void {
     if (!this.#isBuilt) return
     const { value } = this
@@ -124,19 +142,22 @@ export class Memory {
     this.keeper.free(value)
   }
 
-  /** Lowers the estimate to that of all which the session stores. So what was overwritten or deleted no longer counts. */
+  /**
+   * Caps the memory's estimated size by the amount of data that the session stores now, so that overwritten or deleted
+   * data no longer counts.
+   */
   limitEstimate(storedLength: number): void {
     this.#grow(Math.min(estimateBytes(storedLength) - this.bytes, 0))
   }
 
-  /** Returns the value for a new user. */
+  /** Returns the memory object for a handler, after calling the object's `beforeUse` method if it has one. */
   use(): unknown {
     const value = this.value as { [beforeUse]?: () => void } | undefined
     value?.[beforeUse]?.()
     return value
   }
 
-  /** Lends the value to a run for whose version it is valid. */
+  /** Lends the memory object to a handler run. The object must be valid for the run's state version. */
   lend(run: RunMessage): Loan {
     const generation = this.#generation,
       value = this.use()
@@ -156,7 +177,7 @@ export class Memory {
       },
       succeed: addedLength => {
         if (generation !== this.#generation || (!loan.isChanged && !this.isValidFor(run.version))) return
-        // The node takes the next version only from a run that has changed something.
+        // Keep `run.version` valid too, because the node advances to `run.next` only if the run has changed something.
         this.#versions = [
           ...this.#versions.filter((version, i, all) => version === run.version || i > all.length - maxVersions),
           run.next ?? run.version,
@@ -173,22 +194,27 @@ export class Memory {
   }
 }
 
-/** A run's use of a memory. */
+/**
+ * One handler run's use of a session's memory object. The run reports whether it changes the object, and how it ends.
+ */
 export interface Loan {
   readonly value: unknown
   isChanged: boolean
-  /** Is called before the handler may change the value. */
+  /** Marks the memory object as changed. Call it before the handler can change the object. */
   change(): void
-  /** `addedLength` is the length of the JSON that the run has read from collections, or added to the session. */
+  /**
+   * Records that the run has succeeded. `addedLength` is the length of the JSON that the run has read from collections
+   * or added to the session.
+   */
   succeed(addedLength: number): void
   fail(reason: LossReason): void
 }
 
-/** A handler's way to its session's memory. */
+/** Gives a handler access to the object that its session type's `memory` function builds. */
 export interface MemoryAccess {
-  /** Returns the value, and builds it if necessary. */
+  /** Returns the memory object, and builds it first if necessary. */
   peek(): unknown
-  /** Is called after `peek`, before the handler may change the value. */
+  /** Marks the memory object as changed. Call it after `peek`, before the handler can change the object. */
   change(): void
   readonly isChanged: boolean
 }

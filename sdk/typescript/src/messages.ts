@@ -4,8 +4,9 @@ import { encode, withMember } from './json.js'
 import { InvalidValueError } from './refusals.js'
 
 /**
- * Returns the result of `tx.send`. Its functions pass each message to `add`, as the JSON text that `result` carries. If the
- * receiver's type is known, they throw a TypeError for a call that it lacks.
+ * Returns the result of `tx.send`: a proxy with one function for each call of the receiver. Each function encodes a
+ * message as JSON text, and passes it to `add`. If the receiver's `type` is given, a call that the type lacks throws a
+ * TypeError.
  */
 export function messagesTo(
   type: SessionType | undefined,

@@ -1,9 +1,10 @@
 import type WebSocket from 'ws'
 
-// In characters. A batch of this length stays below the protocol's 8 MiB in any encoding.
+// The maximum length of a batch of messages, in characters. In UTF-8, such a batch stays below the protocol's limit of
+// 8 MiB.
 const maxBatchLength = 1 << 20
 
-/** The way from a dispatcher to its node. */
+/** The methods with which a Dispatcher sends messages to its node. */
 export type Sender = Pick<Outbox, 'send' | 'written'>
 
 /** Joins the protocol messages of one turn of the event loop into one WebSocket message. */

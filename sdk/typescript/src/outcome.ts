@@ -1,7 +1,10 @@
 // What a run of a handler produces, and its encoding for the node.
 import type { Changes } from './cache.js'
 
-/** The effects of a run other than changes of state. The lists hold JSON texts, as `result` carries them. */
+/**
+ * The effects of a handler run, other than changes of the state. The lists hold JSON texts, ready for the `result`
+ * message.
+ */
 export interface Effects {
   edits?: readonly string[]
   pushes?: string[]
@@ -15,7 +18,7 @@ export interface Effects {
   close?: true
   shortenTTL?: true
   advance?: true
-  /** The node is to drop the result, and to run the hook again. */
+  /** Tells the node to drop this result, and to run the stream's `message` hook again later. */
   later?: true
 }
 

@@ -1,18 +1,24 @@
 import type { Answer, Router } from './client/http.js'
 
-/** The owners of so many sessions are kept. Beyond that all are forgotten, which costs each session one relay. */
+/**
+ * The maximum number of sessions whose owner is cached. At this limit the cache is cleared, which costs each session
+ * one relayed request.
+ */
 const sessionsMax = 32_768
-/** So many requests are relayed before the first probes, so a short script sends none. */
+/**
+ * How many requests must have been relayed before the client probes which node is at each URL. A short script thus
+ * sends no probes.
+ */
 const relaysBeforeProbes = 10
 const probeIntervalMs = 10_000
 const probeTimeoutMs = 2000
 
 /**
- * Sends a back end's requests to their session's owner, which saves a relay between the nodes.
+ * Routes a back end's requests directly to their session's owner, so that no other node has to relay them.
  *
- * A response names the owner and the responding node by their ids. So requests only go to the configured URLs, and only
- * to those that have responded. The other URLs get probes beside the requests, so no request waits to find out that a
- * URL is unreachable. A stale entry costs one relay.
+ * Each response names the owner and the responding node by id, not by URL. So requests go only to configured URLs that
+ * have responded before. The other URLs are probed in the background, so that no request waits for an unreachable URL.
+ * A stale entry costs one relayed request.
  */
 export class Owners implements Router {
   readonly #urls: string[]
@@ -22,7 +28,8 @@ export class Owners implements Router {
   #probedAt = -Infinity
 
   constructor(urls: readonly string[]) {
-    // Anybody on the path can answer for an http URL, and must not draw the token away from https.
+    // If there are https URLs, route only to those. An attacker on the network could answer for an http URL, claim to
+    // be the owner, and so receive the token.
     const secure = urls.filter(url => url.startsWith('https:'))
     this.#urls = secure.length > 0 ? secure : [...urls]
   }
@@ -40,7 +47,10 @@ export class Owners implements Router {
     if (!this.#findURL(owner) && ++this.#relays >= relaysBeforeProbes) this.#probeAll()
   }
 
-  /** Also forgets the node's sessions, because a node that is cut off from its cluster still answers probes. */
+  /**
+   * Forgets which node is at `url`, and which sessions that node owns. The sessions must go too, because a node that is
+   * cut off from its cluster still answers probes.
+   */
   forget(url: string): void {
     const node = this.#nodeByURL.get(url)
     if (!this.#nodeByURL.delete(url)) return
@@ -56,7 +66,7 @@ export class Owners implements Router {
     if (node) this.#nodeByURL.set(url, node)
   }
 
-  /** Asks each URL for its node, without the token. */
+  /** Asks each URL which node it leads to. These requests do not carry the API token. */
   #probeAll(): void {
     if (performance.now() - this.#probedAt < probeIntervalMs) return
     this.#probedAt = performance.now()

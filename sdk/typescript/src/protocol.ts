@@ -5,7 +5,10 @@ import type { StreamEnd } from './streams/types.js'
 
 export const subprotocol = 'baton-app.1'
 export const maxMessageBytes = 8 << 20
-/** A node's reply to `steps` may exceed `maxMessageBytes`, because it has the outcomes of a whole group. */
+/**
+ * The size limit of a message from the node. It exceeds `maxMessageBytes`, because the reply to `steps` has the
+ * outcomes of all steps of one `all` call.
+ */
 export const maxReceivedBytes = 20 << 20
 
 export interface Failure {
@@ -47,7 +50,10 @@ interface Work {
   traceparent?: string
 }
 
-/** Returns undefined for an empty input, so that default parameters apply. A message has null for it. */
+/**
+ * Returns the input of a handler or task, or undefined if there is none, so that default parameters apply. The protocol
+ * sends a missing input as null, and marks a real null with `null_input`.
+ */
 export function inputOf(work: Pick<Work, 'input' | 'null_input'>): unknown {
   return work.input ?? (work.null_input ? null : undefined)
 }
@@ -76,7 +82,7 @@ export interface RunMessage extends Work {
     | 'stream_end'
     | 'stream_close'
   opener?: string
-  /** The text of a JSON object. */
+  /** The claims of the user's token, as the text of a JSON object. */
   claims?: string
   member?: string
   tab?: string
@@ -90,12 +96,14 @@ export interface RunMessage extends Work {
   state?: Record<string, unknown>
   tasks?: TaskEntry[]
   lists?: Record<string, number>
-  /** The stream of a hook, and the format of its message unless that is JSON. */
+  /**
+   * The stream for which a stream hook runs. `format` is the format of the client's message, and is absent for JSON.
+   */
   stream?: StreamEntry
   format?: 'text' | 'bytes'
   /** The session's open streams. */
   streams?: StreamEntry[]
-  /** The number under which the node wants to learn the run's time. */
+  /** Identifies the user who is charged for this run. The app reports the run's processing time under this number. */
   account?: number
   isolate?: boolean
 }
@@ -106,7 +114,9 @@ export interface TaskMessage extends Work {
   checkpoint?: unknown
   suspect?: boolean
   isolate?: boolean
-  /** The first page of the task's outcomes, by key. */
+  /**
+   * The recorded outcomes of the task's steps and waits, by key. If there are many, only the first ones are included.
+   */
   finished?: Record<string, JournalEntry>
   /** The names of the steps and waits that earlier attempts have reached. */
   reached?: string[]
@@ -121,13 +131,19 @@ export interface JournalEntry {
   pending?: true
 }
 
-/** The reply to `steps`, `step`, `commit` and `wait`. `run` has the idempotency keys of the steps that must run. */
+/**
+ * The node's reply to the messages `steps`, `step`, `commit` and `wait`. `run` has the idempotency keys of the steps
+ * that must run.
+ */
 export interface StepsReply {
   finished: Record<string, JournalEntry>
   run?: Record<string, string>
 }
 
-/** What an attempt has done since its last message. Its next message has these fields, whatever its type. */
+/**
+ * The steps that a task's attempt has replayed, or wrongly overlapped, since its last message to the node. These fields
+ * are added to its next message, of any type.
+ */
 export interface StepNotes {
   replayed?: string[]
   overlap?: [first: string, second: string]
@@ -176,7 +192,7 @@ export interface NodesMessage {
   nodes?: { name: string; url: string }[]
 }
 
-/** What a message `read` of the app selects. */
+/** The data that an app requests from the node with a `read` message. */
 export interface Selection {
   list?: string
   map?: string

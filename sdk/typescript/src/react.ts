@@ -8,11 +8,14 @@ import type { Presence } from './client/signals.js'
 import type { AnyType, Arguments, PresenceOf, Queries, Reply } from './client/types.js'
 
 export interface QueryResult<Data> {
-  /** The latest reply, or undefined before the first. It stays during an error other than `logged_out`, and keeps its identity while replies are equal. */
+  /**
+   * The latest reply, or undefined before the first. The reply is kept during any error other than `logged_out`. It
+   * remains the same object as long as new replies are equal to it.
+   */
   data: Data | undefined
-  /** Why the latest run has failed, or why the query is followed no longer: usually a BatonError. */
+  /** The error of the query's latest run, or the error that has stopped the updates. It is usually a BatonError. */
   error: Error | undefined
-  /** Runs the query although the session has not changed, and follows it again if that has ended. */
+  /** Runs the query again even if the session has not changed, and restarts the updates if they have stopped. */
   refresh(): void
 }
 
@@ -35,7 +38,10 @@ export function useQuery<T extends AnyType, Name extends keyof Queries<T> & stri
 
 const nobody: readonly never[] = Object.freeze([])
 
-/** Returns the presence of the session's other tabs. Show this tab's with `useMembership` and `session.setPresence`. `session` is as for `useQuery`. */
+/**
+ * Returns the presence of the session's other tabs. To publish this tab's presence, use `useMembership` and
+ * `session.setPresence`. `session` is compared by identity, as in `useQuery`.
+ */
 export function usePresence<T extends AnyType>(session: Session<T> | undefined): readonly Presence<PresenceOf<T>>[] {
   const presence = useMemo(() => {
     let others: readonly Presence<PresenceOf<T>>[] = nobody
@@ -57,8 +63,9 @@ export function usePresence<T extends AnyType>(session: Session<T> | undefined):
 const noMember: Membership = Object.freeze({ isMember: false, error: undefined })
 
 /**
- * Makes the page a member of the session while the component is mounted. Several components may do so with one handle. A viewer
- * gets the error `permission_denied`, and a user whom `onJoin` refuses gets that hook's error. Both can use the other hooks. `session` is as for `useQuery`.
+ * Makes the page a member of the session while the component is mounted. Several components may do so with one handle.
+ * A user who may only listen gets the error `permission_denied`, and a user whom `onJoin` refuses gets that hook's
+ * error. Such users can still use `useQuery` and `usePresence`. `session` is compared by identity, as in `useQuery`.
  */
 export function useMembership<T extends AnyType>(session: Session<T> | undefined): Membership {
   const membership = useMemo(() => {
@@ -66,7 +73,7 @@ export function useMembership<T extends AnyType>(session: Session<T> | undefined
     const subscribe = (notify: () => void) => {
       const unmounted = new AbortController()
       const unwatch = session?.watch(notify)
-      session?.join({ signal: unmounted.signal, wait: false }).catch(() => {}) // `membership` has the error of a logout
+      session?.join({ signal: unmounted.signal, wait: false }).catch(() => {}) // a logout shows up in `membership`
       return () => {
         unwatch?.()
         unmounted.abort()
@@ -82,13 +89,13 @@ export function useMembership<T extends AnyType>(session: Session<T> | undefined
   return useSyncExternalStore(membership.subscribe, membership.read, () => noMember)
 }
 
-/** The store of one `useQuery`. */
+/** Holds the result of one `useQuery`, as a store for React's `useSyncExternalStore`. */
 class FollowedQuery {
   #result: QueryResult<any> = { data: undefined, error: undefined, refresh: () => void this.#follow() }
-  /** Is set while the component is mounted. */
+  /** Tells React that the result has changed. Set only while the component is mounted. */
   #notify: (() => void) | undefined
   #loop = new AbortController()
-  /** The loop has ended because the user has no access, which may return. */
+  /** True if the updates have stopped because the user has no access. They restart when the handle connects again. */
   #isRefused = false
 
   constructor(
@@ -118,7 +125,7 @@ class FollowedQuery {
     }
   }
 
-  /** Replaces the loop over the query's replies. */
+  /** Starts to follow the query, and stops the previous loop over its replies. */
   async #follow(): Promise<void> {
     if (!this.session || !this.#notify) return
     this.#loop.abort()

@@ -1,10 +1,14 @@
-// The errors with which the SDK refuses what it would refuse again. Their code is one that ends a task.
+// The errors that the SDK throws for invalid arguments. A retry would fail again, so their code, `bad_payload`, ends a
+// task without one.
 
-/** Refuses a value, a key or a name. */
+/** Thrown for an invalid value, key or name. */
 export class InvalidValueError extends TypeError {
   readonly code = 'bad_payload'
 
-  /** The caller of the handler gets `summary`, so that must not quote the value or its keys. The log gets `message`. */
+  /**
+   * `message` goes to the app's log. `summary` goes to the handler's caller, so it must not quote the value or its
+   * keys.
+   */
   constructor(
     message: string,
     readonly summary = message,
@@ -13,7 +17,7 @@ export class InvalidValueError extends TypeError {
   }
 }
 
-/** Refuses what exceeds a fixed limit. */
+/** Thrown when a size or a count exceeds a fixed limit. */
 export class LimitError extends RangeError {
   readonly code = 'bad_payload'
 }

@@ -10,13 +10,19 @@ import { parse } from './schema.js'
 import { encodeSignal, maxSignals } from './signals.js'
 import type { Usage } from './usage.js'
 
-/** The node takes so many calls of a room that have no reply. Two are kept: for loading and for saving. */
+/**
+ * The maximum number of pending calls that the node accepts from a room. Two of them are reserved for loading and
+ * saving the memory.
+ */
 const maxCalls = 32
-/** A version that the memory lacks may be old news. So the room waits that long for the next before it loads. */
+/**
+ * How long a room waits before it reloads a memory that does not match the state version that the node has reported.
+ * The report may be outdated, and the next one may match.
+ */
 const doubtMs = 50
 const maxLoadDelayMs = 30_000
 
-/** A room's way to its node. */
+/** The functions through which a room communicates with its node. */
 export interface RoomLink {
   readonly clock: Clock
   /** Sends signals, given as JSON texts. */
@@ -24,7 +30,7 @@ export interface RoomLink {
   /** Runs a handler once, and resolves to its reply. `input` is a JSON text. */
   call(kind: 'call' | 'load' | 'save', name: string, input: string): Promise<unknown>
   logError(message: string, thrown: unknown): void
-  /** Counts the time of signal handlers for their senders. */
+  /** Charges the processing time of signal handlers to the users who sent the signals. */
   readonly usage: Usage
 }
 
@@ -32,11 +38,11 @@ export interface RoomLink {
 export class Room {
   readonly #live: Live
   readonly #calls = new Set<Promise<unknown>>()
-  /** The newest signal of each sender and name, while the memory is not built. */
+  /** The signals that wait until the memory is built. Only the newest one for each sender and name is kept. */
   readonly #waiting = new Map<string, RoomSignal>()
   #members: readonly Caller[] = []
   #unsent: string[] = []
-  #version: string | undefined // the last that the node has reported as committed
+  #version: string | undefined // the latest state version that the node has reported as committed
   #stopLoadTimer: (() => void) | undefined
   #failedLoads = 0
   #isStopped = false
@@ -89,11 +95,11 @@ export class Room {
     try {
       if (this.type.saveMemory && this.memory.isBuilt) await this.link.call('save', 'saveMemory', 'null')
     } finally {
-      if (!this.#isCutOff) this.memory.isUnsaved = false // the node counts a save that has failed
+      if (!this.#isCutOff) this.memory.isUnsaved = false // the node itself counts a failed save as a loss
     }
   }
 
-  /** Ends ticks and signals at once. No later save takes effect. */
+  /** Stops ticks and signal handlers at once, without saving the memory. */
   end(): void {
     this.#isCutOff = true
     this.#halt()
@@ -105,7 +111,10 @@ export class Room {
     this.#stopLoadTimer?.()
   }
 
-  /** Reports whether handlers may run. If so, it first passes on the signals that have waited. */
+  /**
+   * Reports whether ticks and signal handlers may run. If so, it first handles the signals that have waited for the
+   * memory.
+   */
   #isReady(): boolean {
     if (this.#isStopped || (this.type.memory && !this.memory.isReadyForRoom)) return false
     for (const signal of this.#waiting.values()) this.#handle(signal)
@@ -131,7 +140,8 @@ export class Room {
     )
   }
 
-  // The memory is built by a run, because only a run sees the state with no commit in between.
+  // Asks the node for a `load` run if the memory is missing or stale. The memory must be built in a run, because only
+  // there can no commit happen between two reads.
   #loadIfNeeded(delayMs: number): void {
     const isValid = () => !this.type.memory || (this.memory.isReadyForRoom && this.memory.isValidFor(this.#version!))
     if (this.#stopLoadTimer || this.#isStopped || isValid()) return

@@ -6,12 +6,12 @@ import { Room } from './room.js'
 import type { Runtime } from './runtime.js'
 import type { Usage } from './usage.js'
 
-/** A room logs at most one error in this time, as a tick may throw in each run. */
+/** A room logs at most one error in this interval, because a faulty tick handler may throw at every tick. */
 const logEveryMs = 10_000
 
 interface Hosted {
   room: Room
-  /** The calls without a reply. The node replies in order. */
+  /** The room's calls that wait for a reply, oldest first. The node replies in order. */
   calls: { resolve(reply: unknown): void; reject(error: Error): void }[]
   release(): void
 }

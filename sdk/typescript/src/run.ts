@@ -20,9 +20,9 @@ import { Transaction } from './transaction.js'
 const noChanges: Changes = new Map()
 
 /**
- * Runs a handler on its own copy of `base`, and passes the outcome to `finish`, once. If schema and handler
- * are synchronous, that happens before runHandler returns, and no promise is created.
- * `memory` is that of the session, if its type has one and the run is no query.
+ * Runs a handler on its own copy of `base`, and passes the outcome to `finish`, once. If schema and handler are
+ * synchronous, that happens before runHandler returns, and no promise is created. `memory` is the session's memory. It
+ * is undefined for a query, and if the type declares none.
  */
 export function runHandler(
   type: SessionType,
@@ -154,7 +154,8 @@ function invokeStreamHook(hooks: StreamDefinition, run: RunMessage, tx: Tx<objec
   return validate(hooks.incoming, 'message', messageOf(run), message => hooks.message!(tx, s, message))
 }
 
-// Other libraries take the result of a migration as the new state. Ignoring it would raise the version of unconverted data.
+// Throws if `migrate` has returned a new object. Other libraries take such a result as the new state. Ignoring it
+// silently would mark unconverted data as migrated.
 function checkMigrated(state: object, result: unknown): void {
   const isNewObject =
     typeof result === 'object' && result !== null && result !== state && !Object.values(state).includes(result)
@@ -182,7 +183,8 @@ function callHandler(handler: Handler<Tx<object>, unknown, unknown>, tx: Tx<obje
   return validate(handler.schema, 'input', input, value => handler(tx, value))
 }
 
-// Some clients cannot tell null from no input. So a schema that rejects one of the two gets the other.
+// Validates an input, and passes the result to `next`. Some clients cannot distinguish null from no input, so if the
+// schema rejects null, undefined is tried, and vice versa.
 function validate(
   declared: Schema | undefined,
   subject: string,

@@ -8,15 +8,15 @@ import { Ticker } from './ticker.js'
 
 /** The options of `serve` that do not concern its connections. */
 export interface RuntimeOptions {
-  /** Bounds the cache of states. The default is 128 MiB. */
+  /** The size limit of the app's cache of session states. The default is 128 MiB. */
   cacheBytes?: number
   /**
-   * Bounds the `memory` of all sessions. Each counts as 64 KiB and four times the JSON from which it was built, or that its handlers
-   * have written since. At the bound, the app takes no further session with members, and a single memory beyond it cannot be built.
-   * The default is 512 MiB.
+   * The size limit of the `memory` objects of all sessions together. Each object counts as 64 KiB, plus four times the
+   * size of the JSON from which it was built or that its handlers have written since. At the limit, the app accepts no
+   * further session with members. A single object that exceeds the limit cannot be built. The default is 512 MiB.
    */
   memoryBytes?: number
-  /** The default is `console`. */
+  /** Where the app writes its log. The default is `console`. */
   log?: Logger
 }
 
@@ -28,11 +28,20 @@ export interface Runtime {
   readonly clock: Clock
   readonly ticker: Ticker
   readonly log: Logger
-  /** Gets each error of a room, whereas the log gets only some. */
+  /**
+   * Called with every error of a room's ticks, signal handlers and calls. The log gets only some, because it is
+   * throttled.
+   */
   readonly onRoomError?: (thrown: unknown) => void
-  /** Resolves when the last of the queued isolated runs has ended. */
+  /**
+   * The end of the queue of isolated runs. The node marks a run with `isolate` if it may have crashed an app before,
+   * and such runs execute one at a time.
+   */
   isolated: Promise<void>
-  /** The running tasks that have been lost with an app before. An isolated one runs without the others. */
+  /**
+   * The running tasks that may have crashed an app in an earlier attempt. One that is marked with `isolate` never runs
+   * together with another of them.
+   */
   readonly suspects: Set<TaskMessage>
 }
 

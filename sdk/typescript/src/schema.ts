@@ -25,7 +25,10 @@ export type Parsed<S> = S extends Schema<any, infer Output> ? Output : never
 
 const unchecked: Schema<any> = { '~standard': { version: 1, validate: value => ({ value }) } }
 
-/** Declares a type for the compiler, where a Standard Schema would do too. Nothing checks the values at run time. */
+/**
+ * Declares the type of a value for the compiler only. Use it in place of a Standard Schema if the values need no check
+ * at run time.
+ */
 export function shape<T = void>(): Schema<NoInfer<T>> {
   return unchecked
 }
@@ -34,7 +37,7 @@ export function isSchema(value: unknown): value is Schema {
   return '~standard' in Object(value)
 }
 
-/** Describes the first issues of the value `subject`. */
+/** Formats the first five validation issues as an error message. `subject` names the validated value. */
 export function describeIssues(subject: string, issues: readonly Issue[]): string {
   return issues
     .slice(0, 5)
@@ -45,7 +48,10 @@ export function describeIssues(subject: string, issues: readonly Issue[]): strin
     .join('; ')
 }
 
-/** Returns what a schema, if there is one, makes of a value of the application. It throws a TypeError if the schema rejects it. */
+/**
+ * Validates a value, and returns the schema's output, or the value itself if there is no schema. Throws a TypeError if
+ * the schema rejects the value.
+ */
 export function parse(schema: Schema | undefined, value: unknown, subject: string): unknown {
   if (!schema || schema === unchecked) return value
   const result = schema['~standard'].validate(value)

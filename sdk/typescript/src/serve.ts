@@ -16,11 +16,11 @@ export interface ServeOptions extends RuntimeOptions {
   nodes?: string | readonly string[]
   /** An API token with the role `app`. Without this option it is BATON_APP_TOKEN; `undefined` is an error. */
   token?: string
-  /** Shown to operators. The default is the name of the working directory. */
+  /** The app's name, which operators see. The default is the name of the working directory. */
   name?: string
-  /** Shown to operators. */
+  /** The app's version, which operators see. */
   version?: string
-  /** How long a leaving app lets its runs and tasks finish. The default is 90 seconds. */
+  /** How long an app that shuts down waits for its running handlers and tasks. The default is 90 seconds. */
   graceMs?: number
   /** By default, SIGTERM and SIGINT close the app and then end the process. If false, call `close` yourself. */
   handleSignals?: boolean
@@ -94,7 +94,7 @@ interface Link {
   /** The node that was last known at the address. */
   node?: string
   connection?: Connection
-  /** The node has accepted the connection, and no other link serves that node. */
+  /** True if the node has accepted this connection, and no other link serves that node. */
   serving: boolean
   /** The id of the cluster that was last known at the address. */
   cluster?: string
@@ -109,7 +109,7 @@ class Pool {
   readonly #clusters = new ClusterChoice()
   #seeds: readonly string[] = []
   #announced: readonly string[] = [] // the URLs in the latest `nodes` message
-  #insecure = new Set<string>() // the URLs that the latest `nodes` message has announced in vain
+  #insecure = new Set<string>() // the announced http URLs that the app refuses to use
   #onAccepted = () => {}
   #closed: Promise<void> | undefined
 
@@ -123,7 +123,7 @@ class Pool {
     this.#seeds = seeds
     return new Promise((resolve, reject) => {
       this.#onAccepted = resolve
-      // A connection can only throw for a token that is not a valid header, and then the first one does.
+      // #maintain rejects only if the token is not a valid header value, which the first connection already shows.
       for (const url of seeds) this.#maintain(url).catch(reject)
     })
   }
@@ -143,7 +143,7 @@ class Pool {
     clearTimeout(timer)
   }
 
-  // Reconnects to an address for as long as it is a seed or is announced.
+  // Keeps a connection to `url` open for as long as the URL is configured, or is announced by a node.
   async #maintain(url: string, node?: string, cluster?: string): Promise<void> {
     if (this.#links.has(url)) return
     const link: Link = { url, node, cluster, serving: false }
@@ -215,12 +215,13 @@ class Pool {
     }
   }
 
-  // Reports whether a connection to an announced URL would expose the token against the operator's choice.
+  // Reports whether an announced URL would send the token over plain http, although the operator has configured https.
   #isDowngrade(url: string): boolean {
     return url.startsWith('http:') && !this.#seeds.includes(url) && this.#seeds.some(seed => seed.startsWith('https:'))
   }
 
-  // A restored cluster has nodes with the names of its original.
+  // Reports whether the app already serves this node. The cluster is compared too, because a restored cluster reuses
+  // the names of the original's nodes.
   #isServed({ node, cluster }: Pick<Link, 'node' | 'cluster'>): boolean {
     return [...this.#links.values()].some(link => link.serving && link.node === node && link.cluster === cluster)
   }

@@ -37,7 +37,10 @@ export class StateShape {
     })
   }
 
-  /** The object is not extensible: an assignment to an undeclared field throws, and is not lost silently. */
+  /**
+   * Creates the `state` object for a draft. The object is not extensible, so an assignment to an undeclared field
+   * throws instead of being lost.
+   */
   createObject(draft: Draft): object {
     const object = Object.defineProperty({}, draftKey, { value: draft })
     for (const [key, accessor] of this.#accessors) Object.defineProperty(object, key, accessor)
@@ -45,18 +48,18 @@ export class StateShape {
   }
 }
 
-/** The value of a field in a run. */
+/** One handler run's copy of a state field's value, and whether the handler has assigned to it. */
 interface Copy {
   value: unknown
   assigned: boolean
 }
 
-/** One run's own copy of the fields that its handler has used. */
+/** One handler run's private copy of the state fields that the handler has used. */
 export class Draft {
   readonly #used = new Map<Field, Copy>()
   #ended = false
 
-  /** A draft that is `writable` also notices assignments within a default. */
+  /** If `writable` is true, the draft also detects assignments to properties nested in a field's default value. */
   constructor(
     readonly base: State,
     private readonly writable = false,
@@ -105,8 +108,9 @@ export class Draft {
 }
 
 /**
- * Sets `copy.assigned` when a property of `value` is assigned, at any depth. A comparison would miss an assignment of the
- * value that the default has, and a later default would then replace it. Unlike a Proxy, accessors pass structuredClone.
+ * Sets `copy.assigned` when a property of the default `value` is assigned, at any depth. Comparing values would miss an
+ * assignment that equals the default. That value would not be stored, and would change with a later default. Accessors
+ * are used because structuredClone rejects a Proxy.
  */
 function watchAssignments(value: unknown, copy: Copy): void {
   if (typeof value !== 'object' || value === null) return

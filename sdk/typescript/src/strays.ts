@@ -1,24 +1,27 @@
-// Code that a handler has not awaited outlives its run, and then fails. Node.js would end the process for that rejection,
-// and so for all other sessions of the app.
+// Code that a handler has not awaited can outlive the handler, and then fails when it uses `tx`. This file catches
+// those rejections. Otherwise Node.js would end the process, which serves other sessions too.
 import type { Logger } from './logger.js'
 
 const errorsOfEndedRuns = new WeakSet<object>()
 
-/** Marks an error that tells a handler that its run is over. */
+/**
+ * Marks an error as caused by the end of a handler or task. If nothing catches the error, it is logged instead of
+ * ending the process.
+ */
 export function runHasEnded<E extends object>(error: E): E {
   errorsOfEndedRuns.add(error)
   return error
 }
 
-const logs: Logger[] = [] // of the apps in this process
+const logs: Logger[] = [] // the loggers of the apps in this process
 
 function onRejection(reason: unknown): void {
   if (errorsOfEndedRuns.has(reason as object))
     logs[0]?.error('baton: a handler has left work behind that it did not await:', reason)
-  else if (process.listenerCount('unhandledRejection') === 1) throw reason // as without this listener
+  else if (process.listenerCount('unhandledRejection') === 1) throw reason // Node.js's default behaviour
 }
 
-/** Logs the marked errors that nothing has caught, until the returned function is called. */
+/** Logs unhandled rejections whose error `runHasEnded` has marked, until the returned function is called. */
 export function catchStrayErrors(log: Logger): () => void {
   if (logs.push(log) === 1) process.on('unhandledRejection', onRejection)
   let isStopped = false

@@ -4,7 +4,10 @@ import { encode } from './json.js'
 import type { StepNotes } from './protocol.js'
 import { runHasEnded } from './strays.js'
 
-/** Sends a message of an attempt, and resolves to the node's response. `members` is JSON text: further members of the object. */
+/**
+ * Sends a message for a task's attempt, and resolves to the node's response. `members` has the message's other fields,
+ * as JSON text without braces.
+ */
 export type Ask = (type: string, notes: StepNotes, members: string) => Promise<any>
 
 const maxValueBytes = 1008 << 10
@@ -17,7 +20,10 @@ export function encodeValue(value: unknown, subject: string): string {
   return text
 }
 
-/** The requests of one attempt to its node. They are sent one at a time, also if the task does not await them. */
+/**
+ * Queues the requests that one attempt of a task makes to its node. They are sent one at a time, even if the task does
+ * not await them.
+ */
 export class TaskRequests {
   /** What the attempt's next message must tell the node about steps. */
   notes: StepNotes = {}
@@ -29,7 +35,7 @@ export class TaskRequests {
     private readonly send: Ask,
   ) {}
 
-  /** Calls `action` when the earlier requests have ended. `name` is the request in the words of an error. */
+  /** Calls `action` when the earlier requests have ended. `name` describes the request in error messages. */
   inTurn<T>(name: string, action: () => T | Promise<T>): Promise<T> {
     const isLate = this.#hasEnded
     const result = this.#last.then(() => {
@@ -41,7 +47,7 @@ export class TaskRequests {
     return result
   }
 
-  /** Sends a message with the notes. Only an action of `inTurn` may call it. */
+  /** Sends a message to the node, together with the pending `notes`. Call it only from an action passed to `inTurn`. */
   ask(type: string, members: string): Promise<any> {
     const { notes } = this
     this.notes = {}

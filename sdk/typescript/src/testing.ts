@@ -1,5 +1,6 @@
-// Runs handlers on sessions in memory. The code of an app runs them, and the code of a node commits them: the kit starts
-// `baton test-engine`. internal/lab/testengine/DESIGN.md describes how the two work together.
+// The test kit, which runs handlers on sessions in memory. It runs them with the same code as a real app, and commits
+// their results with a real node's code, in the child process `baton test-engine`. internal/lab/testengine/DESIGN.md
+// describes how the two work together.
 export { type TestCluster, testCluster, type TestOptions, testSession } from './testing/cluster.js'
 export type { TestFollowed } from './testing/followed.js'
 export type { TestAlarm, TestMessage, TestPush, TestSignal, TestTask } from './testing/records.js'

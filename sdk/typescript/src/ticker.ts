@@ -5,13 +5,16 @@ interface Rate {
   stopTimer?: () => void
 }
 
-/** Calls functions at fixed rates. All of one rate share a timer, so that their signals share a message. */
+/**
+ * Calls functions at fixed rates. Functions with the same rate share a timer, so that the signals that they send go out
+ * in one WebSocket message.
+ */
 export class Ticker {
   readonly #rates = new Map<number, Rate>()
 
   constructor(private readonly clock: Clock) {}
 
-  /** Returns a function that ends the calls. */
+  /** Calls `tick` `hz` times a second, until the returned function is called. */
   add(hz: number, tick: () => void): () => void {
     const rate = this.#rates.get(hz) ?? this.#start(hz)
     rate.ticks.add(tick)

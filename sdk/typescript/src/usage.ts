@@ -1,12 +1,15 @@
-// Measures how long the runs of each user keep this thread busy. The nodes count that time towards the user's rate.
+// Measures how long each user's handler runs keep this thread busy. The nodes count that time towards the user's rate
+// limit.
 import v8 from 'node:v8'
 import type { Outbox } from './outbox.js'
 
-/** A sum of at least `reportMs` is reported at once, and a smaller one after `delayMs`. */
+/**
+ * A user's accumulated time is reported to the node as soon as it reaches `reportMs`, and otherwise after `delayMs`.
+ */
 const reportMs = 5
 const delayMs = 100
 
-/** Gets the milliseconds that a piece of a run has taken. */
+/** A callback that gets the duration of one synchronous part of a handler run, in milliseconds. */
 type Meter = (ms: number) => void
 
 const meterKey = Symbol('meter')
@@ -26,7 +29,10 @@ function switchTo(next: Meter | undefined): void {
   former?.(ms)
 }
 
-/** Makes the continuation of a promise count for the run that has created the promise. Waits count for nobody. */
+/**
+ * Installs V8 hooks that charge the time of a promise's continuation to the handler run that created the promise. Time
+ * spent waiting is not charged.
+ */
 function followPromises(): void {
   followsPromises = true
   try {
@@ -46,17 +52,21 @@ function followPromises(): void {
   }
 }
 
-/** Sums up the time of the runs of one connection by account, and reports it to the node. */
+/** Adds up the processing time of one connection's handler runs for each user's account, and reports it to the node. */
 export class Usage {
   readonly #unreported = new Map<number, number>()
   #timer: NodeJS.Timeout | undefined
 
   constructor(private readonly outbox: Pick<Outbox, 'send'>) {}
 
-  /** Calls `run`, and counts it and its continuations for an account, until it calls `end`. */
+  /**
+   * Calls `run`, and charges its processing time, including that of its promise continuations, to `account` until `run`
+   * calls `end`.
+   */
   measure(account: number, run: (end: () => void) => void): void {
     if (!followsPromises) followPromises()
-    let isEnded = false // work that a handler has left behind, such as the loop of a library, may serve other users
+    // Work that outlives the handler, such as a library's loop, is not charged, because it may serve other users.
+    let isEnded = false
     const meter: Meter = ms => {
       if (!isEnded) this.#add(account, ms)
     }

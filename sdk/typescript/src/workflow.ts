@@ -1,5 +1,5 @@
-// The app's half of steps and waits: it asks the node, runs a step's function, and reports. The node has the rules; see
-// "Steps" in docs/reference/app-protocol.md.
+// The app's side of a workflow's steps and waits: it asks the node which steps must run, runs their functions, and
+// reports the outcomes. The node enforces the rules; see "Steps" in docs/reference/app-protocol.md.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Cancellation } from './cancellation.js'
 import type { NamedStep, StepFunction } from './context.js'
@@ -11,18 +11,22 @@ import { runHasEnded } from './strays.js'
 import { encodeValue, type TaskRequests } from './task-requests.js'
 
 /**
- * The steps and waits of one attempt. Once the attempt is over, the promises that it has given to the task never settle, so
- * no `catch` can take a wait or a retry for a failure. Nothing refers to the task's function then, and it becomes garbage.
+ * Runs the steps and waits of one attempt of a task. Once the attempt is over, the promises that the task holds never
+ * settle, so a `catch` in the task cannot mistake a wait or a retry for a failure. The suspended function is then
+ * garbage-collected.
  */
 export class Workflow {
-  /** The number of the attempt and its checkpoint, as the present step sees them. */
+  /** The attempt number of the current step. `resume` is that step's last checkpoint. */
   attempt: number
   resume: unknown
 
-  /** The outcomes that the node has sent, by key. Each is used once, so a repeated name reaches the node. */
+  /**
+   * The outcomes of steps and waits that the node has sent, by key. Each is deleted when it is used, so that a
+   * duplicate name is sent to the node, which refuses it.
+   */
   readonly #outcomes: Map<string, JournalEntry>
   #usesSteps: boolean
-  /** The first key of the step, group or wait that has not ended. */
+  /** The key of the step or wait in progress, if any. For the steps of an `all` call, it is the first one's key. */
   #present: string | undefined
   #hasOverlap = false
 
@@ -49,7 +53,10 @@ export class Workflow {
     return steps.length === 0 ? Promise.resolve([]) : this.#runSteps(steps, outcomes => outcomes.map(resultOf))
   }
 
-  /** `call` is JSON text: the members `name` and `value` of the message. */
+  /**
+   * Runs a handler of the session as the step `name`. `call` has the protocol fields `name` and `value` for that
+   * handler, as JSON text without braces.
+   */
   commit(name: string, call: string): Promise<any> {
     const key = keyOfName(stepPrefix, name)
     return this.#request(
@@ -74,8 +81,8 @@ export class Workflow {
   }
 
   /**
-   * Returns the promise that the task gets for a read, a call or an output. Within a step, and in a task without steps, it rejects
-   * when the attempt is over, so that the code stops.
+   * Wraps the promise of a task's read, call or output. Between the steps of a workflow, the result never settles once
+   * the attempt is over. Inside a step, and in a task without steps, it rejects instead, so that the code stops.
    */
   guard<T>(request: Promise<T>): Promise<T> {
     return this.#usesSteps && this.#present === undefined ? this.#unlessOver(request) : request
@@ -133,7 +140,10 @@ export class Workflow {
     await this.#ask('step', members)
   }
 
-  /** Resolves to `convert` of the outcomes of the keys. `obtain` gets the outcomes from the node, if any is missing. */
+  /**
+   * Performs a step, a group of steps or a wait, and resolves to what `convert` returns for the outcomes of `keys`. If
+   * an outcome is not known yet, `obtain` is called to get it from the node.
+   */
   #request<T>(keys: string[], obtain: () => Promise<unknown>, convert: (outcomes: JournalEntry[]) => T): Promise<T> {
     this.#usesSteps = true
     if (this.#present !== undefined) {
@@ -146,20 +156,20 @@ export class Workflow {
   }
 
   async #replay(keys: string[]): Promise<void> {
-    await nextTurn() // a request that races with this one begins meanwhile
+    await nextTurn() // lets a concurrent step or wait begin, so that the overlap is detected
     await this.requests.inTurn('a step', () => {
       this.#checkNotOver()
       ;(this.requests.notes.replayed ??= []).push(...keys)
     })
   }
 
-  /** Ends the present request. */
+  /** Removes and returns the outcomes of `keys`, which ends the step or wait in progress. */
   #takeOutcomes(keys: string[]): JournalEntry[] {
     this.#checkNotOver()
     const outcomes = keys.map(key => this.#outcomes.get(key)!)
     for (const key of keys) this.#outcomes.delete(key)
     this.#present = undefined
-    // Only a step that has run in this attempt has no order.
+    // An outcome without `order` is from a step that has just run, so the next step begins with its first attempt.
     if (outcomes.some(outcome => outcome.order === undefined)) {
       this.attempt = 1
       this.resume = undefined
@@ -168,7 +178,7 @@ export class Workflow {
   }
 
   async #askAfterTurn(type: string, members: string): Promise<void> {
-    await nextTurn() // as in #replay
+    await nextTurn() // lets a concurrent step or wait begin, so that the overlap is detected
     await this.#ask(type, members)
   }
 
@@ -181,12 +191,16 @@ export class Workflow {
     return reply
   }
 
-  // The node responds to the overlap with `cancel`, whatever message has it.
+  // Tells the node that the step or wait `second` began before the previous one ended. An empty `steps` message carries
+  // the report, and the node responds with `cancel`.
   #reportOverlap(second: string): void {
     if (this.#noteOverlap(second)) void this.requests.inTurn('a step', () => this.requests.ask('steps', '"steps":[]'))
   }
 
-  /** Returns false if the attempt was over before. */
+  /**
+   * Records that `second` overlaps the step or wait in progress, which ends the attempt. Returns false if the attempt
+   * was already over.
+   */
   #noteOverlap(second: string): boolean {
     if (this.#isOver) return false
     this.#hasOverlap = true
@@ -202,7 +216,7 @@ export class Workflow {
         error => this.#isOver || reject(error),
       ),
     )
-    guarded.catch(() => {}) // the task may not await it
+    guarded.catch(() => {}) // avoids an unhandled rejection if the task does not await the promise
     return guarded
   }
 }
@@ -215,7 +229,7 @@ function encodeResult(key: string, result: unknown): string {
   }
 }
 
-/** Returns the result of a step, or throws its error. That is permanent, because the step has used its attempts. */
+/** Returns the result of a step, or throws its error. The error is permanent, because the step has no attempts left. */
 function resultOf({ value, error }: JournalEntry): unknown {
   if (error) throw runHasEnded(new AppError(error.code, error.message, { permanent: true }))
   return value

@@ -30,29 +30,34 @@ export interface YMemory {
 
 /** `Context` is the type of the session's transactions. */
 export interface YDocOptions<Context = Tx<any>> {
-  /** As in `defineSession`. The default is 'never'. */
+  /** How long a document lives after its last use, as in `defineSession`. The default is 'never'. */
   ttlSeconds?: number | 'never'
-  /** A change fails with `document_full` if `Y.encodeStateAsUpdate` would exceed it afterwards. The default and maximum is 10 MiB. */
+  /**
+   * The size limit of the document, as encoded by `Y.encodeStateAsUpdate`. A change that would exceed it fails with
+   * `document_full`. The default and maximum is 10 MiB.
+   */
   maxBytes?: number
   /**
-   * With false, deleted content stays, so that snapshots can show it. It then counts towards `maxBytes`. A document that has run a
-   * call, an alarm or a hook under `gc: false` goes on keeping deleted content until the option is `true`.
+   * Whether Yjs garbage-collects deleted content. If false, deleted content is kept for Yjs snapshots, and counts
+   * towards `maxBytes`. A document that has run a call, an alarm or a hook under `gc: false` goes on keeping deleted
+   * content until the option is `true`.
    */
   gc?: boolean
   /**
-   * The lowest `schemaVersion` of a provider that may write. The default is 0. A document keeps the highest value under which it was
-   * changed, also after a rollback.
+   * The lowest `schemaVersion` of a provider that may write. The default is 0. A document remembers the highest minimum
+   * under which it was changed, even if you roll your app back.
    */
   minSchemaVersion?: number
   /** Runs two seconds after a change, once for all changes up to then. It is an alarm: if it throws, it is retried, and the changes stay. */
   onChange?: (tx: Context) => unknown
-  /** The memory is the document. */
+  /** Not allowed, because the session's memory holds the Yjs document. */
   memory?: never
 }
 
 /**
- * Declares a type of session that holds a Yjs document. It takes all that `defineSession` takes, except `memory`. It throws a
- * TypeError for a name that it needs itself, and a TypeError or RangeError for an invalid option.
+ * Declares a type of session that holds a Yjs document. It takes all that `defineSession` takes, except `memory`. It
+ * throws a TypeError if your definition uses a name that the document reserves, and a TypeError or RangeError for an
+ * invalid option.
  */
 export function defineYDoc<
   S extends object = {},

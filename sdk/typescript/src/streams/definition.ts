@@ -3,9 +3,15 @@ import { checkName } from '../protocol.js'
 import { type Accepted, isSchema, type Parsed, type Schema } from '../schema.js'
 import type { Postponable, Stream, StreamEnd, StreamInfo } from './types.js'
 
-/** The parts of a stream's definition that are data. Without a schema, the type of a value is that of the hook's parameter. */
+/**
+ * The options of a stream's definition, other than its hooks. If a value has no schema here, its type is inferred from
+ * the hook's parameter.
+ */
 export interface StreamOptions {
-  /** A schema or a `shape` for the argument. An argument that the schema rejects fails with `bad_payload`. */
+  /**
+   * A schema or a `shape` for the argument with which a client opens the stream. An argument that the schema rejects
+   * fails with `bad_payload`.
+   */
   argument?: Schema<any, any>
   /** A schema or a `shape` for the client's messages. A message that the schema rejects closes the stream with `bad_payload`. */
   incoming?: Schema<any, any>
@@ -21,7 +27,10 @@ export interface StreamHooks<Context, Options = {}, Name extends string = string
   open?: (tx: Context, s: StreamOf<Options, Name>, argument: ValueOf<Options, 'argument'>) => unknown
   /** Runs for each message of the client. If it throws, the stream closes with that error, and later messages never run. */
   message?: (tx: Context, s: StreamOf<Options, Name> & Postponable, message: ValueOf<Options, 'incoming'>) => unknown
-  /** Runs when the client has ended its messages. The stream stays open until a handler closes it. */
+  /**
+   * Runs when the client has called `end`, and so will send no more messages. The stream stays open until a handler
+   * closes it.
+   */
   end?: (tx: Context, s: StreamOf<Options, Name>) => unknown
   /** Runs after the stream has closed, for whatever reason. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
   close?: (tx: Context, s: StreamInfo<ValueOf<Options, 'data'>, Name>, end: StreamEnd) => unknown

@@ -1,4 +1,4 @@
-// The field `streams` of a result.
+// Collects a handler's operations on streams, and encodes them as the field `streams` of the `result` message.
 import { AppError, toFailure } from '../errors.js'
 import { withMember } from '../json.js'
 import type { Failure } from '../protocol.js'
@@ -6,7 +6,10 @@ import { InvalidValueError, LimitError } from '../refusals.js'
 import { encodePayload, type Payload } from './payload.js'
 
 const maxSends = 4096
-/** The limits of a handler's messages: with equal payloads counted once, and counted for each stream. */
+/**
+ * The limits on the bytes that one handler sends on streams. The first counts equal payloads once, and the second
+ * counts every send.
+ */
 const maxDistinctBytes = 3 << 20
 const maxExpandedBytes = 16 << 20
 const maxDataBytes = 4 << 10
@@ -19,7 +22,10 @@ export interface Closing {
   error?: Failure
 }
 
-/** Returns a clean end. It throws for arguments that a WebSocket could not carry (RFC 6455, section 7.4). */
+/**
+ * Returns the Closing for a stream that ends without an error. Throws for a status or text that a WebSocket could not
+ * carry (RFC 6455, section 7.4).
+ */
 export function cleanClosing(status: number | undefined, text: string | undefined): Closing {
   const isIn = (first: number, last: number) => Number.isInteger(status) && first <= status! && status! <= last
   if (status !== undefined && !isIn(1000, 1003) && !isIn(1007, 1014) && !isIn(3000, 4999))
@@ -30,7 +36,7 @@ export function cleanClosing(status: number | undefined, text: string | undefine
   return { status, text: text || undefined }
 }
 
-/** Returns an end with an Error, or with the `error` of a task's outcome. */
+/** Returns the Closing for a stream that fails. `error` is an Error, or the `error` of a task's outcome. */
 export function failedClosing(error: Error | Failure): Closing {
   if (!(error instanceof Error) && typeof error?.code !== 'string')
     throw new InvalidValueError("fail needs an Error, such as new AppError('sold_out')")
@@ -53,7 +59,7 @@ export class Operations {
   }
   readonly #closings = new Map<string, Closing>()
 
-  /** Throws a RangeError, and adds nothing, if the run would exceed a limit. */
+  /** Adds a message for the stream `id`. Throws a RangeError, and adds nothing, if the run would exceed a limit. */
   send(id: string, payload: Payload): void {
     const indexes = this.#indexes[payload.field]
     const same = indexes.get(payload.content)
@@ -76,14 +82,14 @@ export class Operations {
     this.#list.push(`{"op":"send","id":${JSON.stringify(id)},${member}}`)
   }
 
-  /** `json` is undefined to remove the data. */
+  /** Replaces the `data` of the stream `id`, or removes it if `json` is undefined. */
   setData(id: string, json: string | undefined): void {
     if (json !== undefined && Buffer.byteLength(json) > maxDataBytes)
       throw new LimitError(`the data of a stream exceeds ${maxDataBytes} bytes: keep the rest in the state or a map`)
     this.#list.push(withMember({ op: 'data', id }, 'value', json))
   }
 
-  /** The first closing of a stream counts. */
+  /** Closes the stream `id`. If a run closes a stream several times, only the first call counts. */
   close(id: string, closing: Closing): void {
     if (!this.isClosed(id)) this.#closings.set(id, closing)
   }

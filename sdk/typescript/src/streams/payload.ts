@@ -6,11 +6,11 @@ import { InvalidValueError } from '../refusals.js'
 
 /** An encoded message. */
 export interface Payload {
-  /** The field of the app protocol that carries it. */
+  /** The field of the app protocol that carries the message. */
   readonly field: 'value' | 'text' | 'bytes'
-  /** A JSON text, the text itself, or base64. */
+  /** The encoded message: JSON text for the field `value`, plain text for `text`, and base64 for `bytes`. */
   readonly content: string
-  /** The size that the client gets. */
+  /** The size of the message in bytes, as the client receives it. */
   readonly bytes: number
 }
 
@@ -28,7 +28,7 @@ export function toPayload(message: unknown): Payload {
   return { field: 'value', content: json, bytes: Buffer.byteLength(json) }
 }
 
-/** Returns a view of the same memory. */
+/** Returns a Buffer over the same bytes, without copying them. */
 function toBuffer(bytes: ArrayBufferLike | ArrayBufferView): Buffer {
   return ArrayBuffer.isView(bytes) ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength) : Buffer.from(bytes)
 }
@@ -40,6 +40,6 @@ export function encodePayload({ field, content }: Payload): string {
 
 /** Returns the client's message in a run of the hook `message`. */
 export function messageOf({ format, input }: RunMessage): unknown {
-  // The copy has an ArrayBuffer of its own, whereas a small Buffer shares one with other data.
+  // Copy the bytes out of the Buffer, because a small Buffer shares its ArrayBuffer with other data.
   return format === 'bytes' ? new Uint8Array(Buffer.from((input ?? '') as string, 'base64')) : (input ?? null)
 }

@@ -14,12 +14,12 @@ import type { Postponable, Stream } from './types.js'
 /** Gives a handler its streams, and collects their operations. */
 export class RunStreams {
   readonly operations = new Operations()
-  /** The hook `message` has called `later`. */
+  /** True if the hook `message` has called `later`, to handle the client's message again after a pause. */
   isPostponed = false
   readonly #open = new Map<string, StreamEntry>()
   readonly #handles = new Map<string, StreamHandle>()
 
-  /** `memory` is undefined if the run has none. */
+  /** `memory` is undefined if the handler has no access to a session memory. */
   constructor(
     private readonly run: RunMessage,
     private readonly draft: Draft,
@@ -29,7 +29,7 @@ export class RunStreams {
     if (run.stream && !run.stream.end) this.#open.set(run.stream.id, run.stream)
   }
 
-  /** Returns the stream of a hook, or of a close hook that has failed. */
+  /** The stream for which the current hook runs. In `onFailure`, it is the stream whose `close` hook has failed. */
   get own(): StreamHandle {
     return this.#handleOf(this.run.stream!)
   }
@@ -60,7 +60,9 @@ export class RunStreams {
     this.isPostponed = true
   }
 
-  /** Is called before a change of the memory. */
+  /**
+   * Throws if the hook has called `later`. Called before the memory changes, because such a change could not be undone.
+   */
   checkNotPostponed(): void {
     if (this.isPostponed) throw new InvalidValueError('the memory cannot change after later: return from the hook')
   }
@@ -84,7 +86,7 @@ interface DataCopy {
   stored: string | undefined
 }
 
-/** The `s` of a hook, and the result of `tx.stream`. */
+/** The stream object that handlers get: the parameter `s` of a stream's hooks, and the result of `tx.stream`. */
 class StreamHandle implements Stream, Postponable {
   readonly id: string
   readonly name: string
@@ -92,7 +94,7 @@ class StreamHandle implements Stream, Postponable {
   readonly tab: string
   readonly #streams: RunStreams
   readonly #entry: StreamEntry
-  /** Is set once the handler has used `data`. */
+  /** This run's copy of the stream's data. Undefined until the handler uses `data`. */
   #data: DataCopy | undefined
   #sends = 0
 
@@ -144,7 +146,8 @@ class StreamHandle implements Stream, Postponable {
     if (json !== this.#data.stored) this.#streams.operations.setData(this.id, json)
   }
 
-  // A run may be repeated after its memory is built, so it works on a copy.
+  // Returns this run's copy of the stream's data. The original must stay unchanged, because the handler may run again
+  // after the memory is built.
   #useData(): DataCopy {
     if (this.#data) return this.#data
     const stored = this.#entry.data === undefined ? undefined : encodeParsed(this.#entry.data)

@@ -1,4 +1,4 @@
-// What handlers and tasks get of a stream.
+// The types through which handlers and tasks use streams.
 import type { Member } from '../context.js'
 
 /** What the session knows of a stream. */
@@ -11,7 +11,7 @@ export interface StreamInfo<Data = any, Name extends string = string> {
   readonly member: Member
   /** The id of that member's tab. */
   readonly tab: string
-  /** Your data, which is undefined until you assign it. */
+  /** The application's own data for this stream. Undefined until a handler assigns it. */
   readonly data: Data
   /** The number of messages that were sent to the client, whether or not it has read them. */
   readonly sent: number
@@ -19,11 +19,15 @@ export interface StreamInfo<Data = any, Name extends string = string> {
 
 /** An open stream in a transaction. Its effects commit with the transaction. Do not use it after the handler has returned. */
 export interface Stream<Outgoing = any, Data = any, Name extends string = string> extends StreamInfo<Data, Name> {
-  /** Your data: JSON of up to 4 KiB, and undefined until you assign it. Change it in place, or assign it. */
+  /**
+   * The application's own data for this stream: JSON of up to 4 KiB, and undefined at first. Change it in place, or
+   * assign it.
+   */
   data: Data
   /**
-   * Sends a string as text, bytes as binary, and any other value as JSON. It never waits. It throws a TypeError for a value that is
-   * not JSON, a RangeError beyond the handler's 3 MiB, and an AppError `stream_ended` if this handler has closed the stream.
+   * Sends a string as text, bytes as binary, and any other value as JSON. It never waits. It throws a TypeError for a
+   * value that is not JSON, a RangeError if the handler's messages exceed 3 MiB in total, and an AppError
+   * `stream_ended` if this handler has closed the stream.
    */
   send(message: Outgoing): void
   /**
@@ -35,7 +39,7 @@ export interface Stream<Outgoing = any, Data = any, Name extends string = string
   fail(error: Error | { readonly code: string; readonly message: string }): void
 }
 
-/** What a stream has in its hook `message`. */
+/** The additional method that a stream has inside its hook `message`. */
 export interface Postponable {
   /**
    * Drops the effects of this run, and runs the hook again for the same message after a pause. The client's later messages wait.
@@ -52,14 +56,14 @@ export interface StreamEnd {
    * `too_slow`: too many messages waited for the client.
    */
   readonly reason: 'done' | 'failed' | 'cancelled' | 'lost' | 'too_slow'
-  /** Is present if the reason is `failed`. */
+  /** The error that ended the stream. Set if `reason` is `failed`. */
   readonly error?: { readonly code: string; readonly message: string }
   /** The close code and the text that the closing side has given, if any. */
   readonly status?: number
   readonly text?: string
 }
 
-/** A stream in a task. */
+/** The handle through which a task sends messages on a stream. */
 export interface TaskStream<Outgoing = any, Checkpoint = any> {
   /**
    * Sends a message of up to 1,000 KiB, which commits together with the task's checkpoint. So an attempt that continues from
