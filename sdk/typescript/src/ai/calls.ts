@@ -3,7 +3,7 @@ import { isToolUIPart } from 'ai'
 import { type CallChunk, type Chunk, isResult } from './chunks.js'
 
 export interface OpenCall {
-  /** The `toolCallId`. A later step may use it again. */
+  /** The `toolCallId`. It is unique only within one step of the model. */
   id: string
   /** The index of the call's chunk, which is unique in the answer. */
   at: number
@@ -14,7 +14,10 @@ export interface OpenCall {
   started?: boolean
 }
 
-/** Returns the open calls after a further chunk, whose index is `at`. */
+/**
+ * Returns the tool calls that still have no result after `chunk`, given those before it. `at` is the chunk's index in
+ * the answer.
+ */
 export function track(open: readonly OpenCall[], chunk: Chunk, at: number): readonly OpenCall[] {
   switch (chunk.type) {
     case 'start-step':
@@ -58,7 +61,10 @@ function trackPart(
   ]
 }
 
-/** Returns the open calls after some chunks, the first of which has the index `from`. */
+/**
+ * Applies `track` to each of `chunks`, and returns the tool calls that still have no result. `from` is the index of the
+ * first chunk.
+ */
 export function trackAll(open: readonly OpenCall[], chunks: readonly Chunk[], from: number): readonly OpenCall[] {
   return chunks.reduce((calls, chunk, i) => track(calls, chunk, from + i), open)
 }
@@ -67,7 +73,10 @@ export function waitsForApproval(call: OpenCall): boolean {
   return call.approvalId !== undefined && call.approved === undefined
 }
 
-/** Reports whether a page may give the call its result, once the answer is not running. */
+/**
+ * Reports whether a tool call waits for its result from a page. A page may send that result once the answer has stopped
+ * running.
+ */
 export function waitsForResult(call: OpenCall): boolean {
   return call.approvalId === undefined && !call.started && !call.byProvider && call.runsInPage !== false
 }
@@ -76,7 +85,10 @@ export function isWaiting(call: OpenCall): boolean {
   return waitsForApproval(call) || waitsForResult(call)
 }
 
-/** Returns results for calls that will get no other. The model reads them. */
+/**
+ * Returns error or denial chunks that end tool calls which will never get a real result. The error texts are written
+ * for the model.
+ */
 export function abandon(calls: readonly OpenCall[]): Chunk[] {
   return calls
     .filter(call => !call.byProvider)
@@ -93,12 +105,15 @@ function abandonedText(call: OpenCall): string {
   return 'The tool has not run. Call it again if it is still needed.'
 }
 
-/** Returns the result of a call whose own result was refused. */
+/** Returns the error text that the model gets in place of a tool result that could not be stored. */
 export function unstoredText(error: Error): string {
   return `The tool has run, but its result was not stored: ${error.message}`
 }
 
-/** Returns the key of the call whose chunk has the index `at`. A call of an imported answer has no stored key. */
+/**
+ * Returns the idempotency key of the tool call in `chunk`. If none is stored, the key is derived from the answer's id
+ * and the chunk's index `at`.
+ */
 export function keyOf(answerId: string, at: number, chunk: Chunk): string {
   return (chunk as CallChunk).idempotencyKey ?? `${answerId}-${at}`
 }
@@ -112,7 +127,10 @@ export interface ToolResponse {
   errorText?: string | undefined
 }
 
-/** Returns the chunk for a response, if the call waits for such a response. A page cannot change anything else of an answer. */
+/**
+ * Converts a page's approval or result to a chunk. Returns undefined unless the tool call waits for that kind of
+ * response, so a page cannot change anything else in an answer.
+ */
 export function chunkForResponse(call: OpenCall, response: ToolResponse): Chunk | undefined {
   const text = (value: unknown) => (typeof value === 'string' ? value : undefined)
   if (waitsForApproval(call) && typeof response.approved === 'boolean') {

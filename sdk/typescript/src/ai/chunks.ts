@@ -2,32 +2,37 @@
 import type { UIMessage, UIMessageChunk } from 'ai'
 import type { HasFiles } from './files.js'
 
-/** What the history keeps of each message, beside its content. */
+/** The metadata of a message in the chat's history. The content is stored separately. */
 export interface Entry {
   number: number
   id: string
   role: UIMessage['role']
-  /** The number of the message before it, or 0. */
+  /** The number of the previous message, or 0 for the first. */
   prev: number
-  /** Why an answer has failed. It is set when a further message follows. */
+  /**
+   * The error text of a failed answer. It is stored here once another message follows, and in the chat's state until
+   * then.
+   */
   error?: string
   /** How often the answer was continued. */
   continued?: number
 }
 
-/** A part of the content of a message: of the chunks of an answer, or of the one UIMessage of any other role. */
+/** One page of a message's content. The items are the chunks of an answer, or a single UIMessage for any other role. */
 export interface Content {
   items: any[]
-  /** Further items are stored. */
+  /** Whether more items follow this page. */
   more: boolean
-  /** The answer is being written. */
+  /** Whether the message is an answer that is still being written. */
   running: boolean
-  /** Why the last answer has ended early. */
+  /** The error text, if this is the chat's last answer and it has failed. */
   error: string | null
   isLast: boolean
-  /** How many items the last message has, if it is not running and that is known. */
+  /**
+   * The message's total number of items, if known. Only set for the chat's last message, while it is not being written.
+   */
   length?: number | undefined
-  /** The reader has asked for the last answer, or no user has. */
+  /** True if the last answer was requested by the user who is reading, or by no user. */
   isOwn: boolean
 }
 
@@ -43,7 +48,9 @@ type ChunkOf<Type> = Extract<UIMessageChunk, { type: Type }>
 
 export type CallChunk = ChunkOf<'tool-input-available'> & {
   idempotencyKey?: string
-  /** The tool has no function in the app. It is undefined if that is not known. */
+  /**
+   * True if the tool has no `execute` function in the app, so that a page must supply the result. Undefined if unknown.
+   */
   runsInPage?: boolean | undefined
 }
 
@@ -51,12 +58,12 @@ export type Chunk = HasFiles &
   (
     | Exclude<UIMessageChunk, { type: 'tool-input-available' | 'reset-step' | 'finish' }>
     | CallChunk
-    /** With `to`, it takes back the chunks from that index on. */
+    /** With `to`, discards the answer's chunks from that index on. */
     | { type: 'reset-step'; to?: number }
     | (ChunkOf<'finish'> & { isAbort?: true })
-    /** The tool may have taken effect from here on. */
+    /** Is stored just before a tool runs. After this chunk, the tool may have had side effects. */
     | { type: 'tool-execution-start'; toolCallId: string }
-    /** A part of an imported answer. These follow its first chunk. */
+    /** A complete part of an imported answer. These chunks follow the answer's `start` chunk. */
     | { type: 'part'; part: UIMessage['parts'][number]; idempotencyKey?: string }
   )
 
@@ -66,12 +73,12 @@ export interface Placed {
   chunk: Chunk
 }
 
-/** Returns the index from which a chunk takes earlier ones back, if it does. */
+/** Returns the index from which a `reset-step` chunk discards earlier chunks, or undefined for any other chunk. */
 export function rewindOf(chunk: Chunk): number | undefined {
   return chunk.type === 'reset-step' ? chunk.to : undefined
 }
 
-/** Returns the chunks that no later one has taken back. */
+/** Returns the chunks that no later `reset-step` has discarded, each with its index. */
 export function liveChunks(chunks: readonly Chunk[]): Placed[] {
   let live: Placed[] = []
   for (const [at, chunk] of chunks.entries()) {
@@ -110,7 +117,7 @@ export function joinDeltas(chunks: readonly Chunk[]): Chunk[] {
   return joined
 }
 
-/** Returns a value as it would come out of a request or a response of the AI SDK. */
+/** Returns a copy of a value after a round trip through JSON, as in an HTTP request or response of the AI SDK. */
 export function throughJSON<T>(value: T): T {
   return value === undefined ? value : JSON.parse(JSON.stringify(value))
 }

@@ -1,32 +1,43 @@
-// Large values leave the message or chunk that has them, and are stored as files, in pieces. A placeholder stays in their place.
+// Large values in a message or chunk are replaced by placeholders, and stored separately as files, in pieces.
 import type { UIMessage } from 'ai'
 
 export const fileBytesMax = 32 << 20
-/** The files of one message of a user, or of one chunk. */
+/** The limits on the number and the total size of the files in one user message or one chunk. */
 const filesMax = 64
 const filesBytesMax = 64 << 20
-/** It is a multiple of three, so a file's base64 is that of its pieces. */
+/**
+ * The size of the pieces in which a file is stored. It is a multiple of three, so the base64 of the pieces can be
+ * concatenated.
+ */
 export const pieceBytes = 384 << 10
-/** An item, and the rest of a call around it, fit a value. */
+/**
+ * The size limit of a message or chunk without its files. With the rest of a call's input, it stays within a node's
+ * limit for one value.
+ */
 export const itemBytesMax = 1000 << 10
-/** Shorter strings stay where they are. */
+/** The length from which a base64 string or data URL is stored as a file. Shorter strings stay inline. */
 const fileLengthMin = 16 << 10
-/** A node takes inputs that are nested 100 levels deep. */
+/**
+ * How deeply a value may be nested. This leaves a margin below the 100 levels that a node accepts in a call's input.
+ */
 const depthMax = 90
 const pieceLength = (pieceBytes / 3) * 4
 const dataURLPrefix = /^data:[ -+\--~]{0,200};base64,/
 
 export interface FileRef {
   id: string
-  /** In bytes. */
+  /** The file's size in bytes. */
   size: number
-  /** The value is a data URL: this text, and the file's base64. */
+  /** Set if the original value is a data URL: the part of the URL before the base64 data. */
   prefix?: string | undefined
-  /** The file has the value's JSON. Without this and without a prefix, the value is the file's base64. */
+  /**
+   * True if the file holds the original value as JSON. With neither this flag nor `prefix`, the value is the file's
+   * base64.
+   */
   isJSON?: boolean | undefined
 }
 
-/** An item of a message's content lists the files whose placeholders it has. */
+/** A message or chunk that may contain placeholders. `batonFiles` lists the files that they stand for. */
 export interface HasFiles {
   batonFiles?: FileRef[]
 }
@@ -38,7 +49,7 @@ export interface NewFile {
   base64: string
 }
 
-/** An item with placeholders, and the files for them. */
+/** A message or chunk whose large values were replaced by placeholders, and the files that hold those values. */
 export interface Split<T> {
   item: T & HasFiles
   files: NewFile[]
@@ -90,7 +101,7 @@ function fromBase64(base64: string): Uint8Array {
   return new Uint8Array(text.length).map((_, i) => text.charCodeAt(i))
 }
 
-/** Reports whether bytes encode to exactly this text. */
+/** Reports whether `text` is canonical base64, so that decoding and encoding it gives the same text. */
 function isBase64(text: string): boolean {
   const end = text.slice(-4)
   return (
@@ -130,7 +141,7 @@ function checkFileSize(size: number): void {
     )
 }
 
-/** Throws a TooLargeError unless one item may have these files. */
+/** Throws a TooLargeError if the files exceed the limits for one message or chunk. */
 export function checkFiles(refs: readonly FileRef[]): void {
   for (const { size } of refs) checkFileSize(size)
   if (refs.length > filesMax || refs.reduce((sum, { size }) => sum + size, 0) > filesBytesMax) {
@@ -149,7 +160,7 @@ export function isTooDeep(value: unknown, depth = 0): boolean {
   )
 }
 
-/** Returns a copy of a JSON value, with `replace` of each string in it. */
+/** Returns a deep copy of a JSON value, in which each string is replaced by the result of `replace`. */
 function mapStrings(value: any, replace: (text: string) => unknown): any {
   if (typeof value === 'string') return replace(value)
   if (typeof value !== 'object' || value === null) return value
@@ -164,8 +175,9 @@ function toSplit<T>(item: T, files: NewFile[], stored: FileRef[] = []): Split<T>
 }
 
 /**
- * Takes the files out of a chunk, or out of a page's response to a tool call. If it still has more than `maxBytes`, its largest
- * field becomes a file, too, as does one that is too deep. It throws a TooLargeError.
+ * Moves large base64 strings out of a chunk or a tool response into files. Fields that are nested too deeply become
+ * files too, and so do the largest fields while the rest exceeds `maxBytes`. Throws a TooLargeError if the files exceed
+ * their limits.
  */
 export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax): Split<T> {
   const files: NewFile[] = []
@@ -174,7 +186,7 @@ export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax):
     if (file) files.push(file)
     return file ? placeholderOf(file.ref) : text
   })
-  // An imported part is tracked by its small fields, as a chunk is.
+  // Move single fields of an imported part, never the whole part: `track` needs its small fields, such as `toolCallId`.
   const fields = item.type === 'part' ? item.part : item
   const moveOut = (key: string) => {
     const file = fileOfJSON(fields[key])
@@ -191,7 +203,10 @@ export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax):
   return toSplit(item, files)
 }
 
-/** Takes the files out of a user's message. `find` returns the file of a URL if the chat has it already. It throws a TooLargeError. */
+/**
+ * Replaces the large data URLs in a user's message by placeholders. `find` returns the file for a URL that the chat
+ * already stores. Throws a TooLargeError if the message or its files exceed their limits.
+ */
 export function splitMessage(
   message: UIMessage,
   find: (url: string) => FileRef | undefined = () => undefined,
@@ -215,11 +230,15 @@ export function splitMessage(
   return split
 }
 
-/** Returns an item with the values of its files. A placeholder stays if `valueOf` returns undefined for it. */
+/**
+ * Returns `item` with each placeholder replaced by its file's value. A placeholder stays if `valueOf` returns undefined
+ * for the file.
+ */
 export function withFiles<T extends HasFiles>(item: T, valueOf: (ref: FileRef) => unknown): T {
   if (!item.batonFiles) return item
   const { batonFiles, ...rest } = item
-  // Each reference serves one placeholder, so the limits of the list also bound the result.
+  // Each entry of `batonFiles` replaces only one placeholder, so the limits on that list also bound the size of the
+  // result.
   const unused = [...batonFiles]
   const restore = (value: unknown): any =>
     mapStrings(value, text => {
@@ -242,7 +261,10 @@ export async function upload(
   }
 }
 
-/** Resolves to the value of a file, or to undefined if the file is gone or is not what its reference says. `readPiece` resolves to base64. */
+/**
+ * Reads a file, and resolves to its original value, or to undefined if a piece is missing or its JSON is invalid.
+ * `readPiece` must resolve to base64.
+ */
 export async function download(
   ref: FileRef,
   readPiece: (index: number) => Promise<string | null | undefined>,
@@ -261,7 +283,7 @@ export async function download(
   }
 }
 
-/** Returns the items with the values of all their files. */
+/** Downloads the files of `items`, and returns the items with each placeholder replaced by its file's value. */
 export async function withAllFiles<T extends HasFiles>(
   items: readonly T[],
   readPiece: (id: string, index: number) => Promise<string | null | undefined>,
@@ -272,7 +294,10 @@ export async function withAllFiles<T extends HasFiles>(
   return items.map(item => withFiles(item, ref => values.get(ref.id)))
 }
 
-/** Reports whether a URL is absolute, and is none that runs code or that only one machine can read. */
+/**
+ * Reports whether a URL is absolute, and neither runs code (such as `javascript:`) nor is local to one machine
+ * (`blob:`, `file:`).
+ */
 export function isAllowedURL(url: string): boolean {
   return /^[a-z][a-z0-9+.-]*:/i.test(url) && !/^(javascript|vbscript|blob|file):/i.test(url)
 }
@@ -280,7 +305,10 @@ export function isAllowedURL(url: string): boolean {
 const passiveData =
   /^data:(image\/(png|jpeg|gif|webp|avif|heic|heif|bmp)|(audio|video)\/[\w.-]+|application\/(pdf|json)|text\/(plain|csv|markdown))[;,]/i
 
-/** Returns the URL of a file part for a page. A browser runs nothing that it loads from there. */
+/**
+ * Makes a file's URL safe to show in a page. A forbidden URL becomes `about:blank`, and a data URL whose type could run
+ * scripts gets the type `application/octet-stream`.
+ */
 export function toPassiveURL(url: string): string {
   if (!isAllowedURL(url)) return url && 'about:blank'
   if (!/^data:/i.test(url) || passiveData.test(url)) return url

@@ -3,19 +3,24 @@ import { type Chunk, type Entry, joinDeltas, liveChunks } from './chunks.js'
 
 export type Schemas = Pick<ChatInit<any>, 'dataPartSchemas' | 'messageMetadataSchema'>
 
-/** A data part that tells when the chunks before it are in the message. */
+/**
+ * A marker that `Fold.add` sends after its chunks. When the marker reaches `onData`, the AI SDK has applied all of
+ * them.
+ */
 const barrier = { type: 'data-baton-barrier', data: null, transient: true } as const
 
 class Folder extends AbstractChat<UIMessage> {}
 
 /**
- * Builds an answer from its chunks, with the AI SDK's own code. That code is public only as a chat, or as `readUIMessageStream`,
- * which copies the whole message for each chunk.
+ * Builds an answer's UIMessage from its chunks by feeding them to a chat of the AI SDK. The SDK's only other public
+ * way, `readUIMessageStream`, copies the whole message for each chunk.
  */
 export class Fold {
-  /** Changes in place. */
+  /** The message built so far. `add` changes this object in place. */
   readonly message: UIMessage
-  /** Why the AI SDK has refused a chunk. The later ones are then ignored, as they are in its chats. */
+  /**
+   * The error with which the AI SDK rejected a chunk. All later chunks are then ignored, as in the AI SDK's own chats.
+   */
   error: Error | undefined
   #input!: ReadableStreamDefaultController<UIMessageChunk>
   #reached = () => {}
@@ -45,11 +50,14 @@ export class Fold {
     }).sendMessage()
   }
 
-  /** Adds chunks of which none takes others back. Await each call before the next. */
+  /**
+   * Applies chunks to `message`. They must not include a `reset-step` that discards earlier chunks. Await each call
+   * before the next.
+   */
   async add(chunks: readonly Chunk[]): Promise<void> {
     if (this.error) return
     for (const chunk of joinDeltas(chunks)) {
-      // The AI SDK makes a data chunk a part, and changes it later.
+      // Pass copies, because the AI SDK keeps a data chunk as a part of the message, and later changes it in place.
       if (chunk.type === 'part') this.message.parts.push({ ...chunk.part })
       else this.#input.enqueue({ ...chunk } as UIMessageChunk)
     }
@@ -60,7 +68,7 @@ export class Fold {
   }
 }
 
-/** Returns the message that has some content. */
+/** Builds a UIMessage from its stored content: the chunks of an answer, or the message itself for any other role. */
 export async function toMessage({ id, role }: Pick<Entry, 'id' | 'role'>, content: readonly any[]): Promise<UIMessage> {
   if (role !== 'assistant') return content[0]
   const fold = new Fold(id)

@@ -16,7 +16,9 @@ import {
 } from './files.js'
 import { toMessage } from './fold.js'
 
-/** The input of the call `append`: a further message, or with `from` further chunks of the last one. */
+/**
+ * The input of the call `append`: a new message if `from` is 0, or else the last message's chunks from that index on.
+ */
 export interface Appendix {
   id: string
   role: Entry['role']
@@ -57,7 +59,10 @@ async function listAll(session: Chat): Promise<Entry[]> {
   return entries
 }
 
-/** Resolves to all messages of a chat, oldest first, with their files as data URLs. A running answer is as far as it has come. */
+/**
+ * Resolves to all messages of a chat, oldest first, with their files as data URLs. A running answer has its content so
+ * far.
+ */
 export async function exportChat<M extends UIMessage = UIMessage>(session: ChatHandle): Promise<M[]> {
   const messages: UIMessage[] = []
   for (const entry of await listAll(session)) {

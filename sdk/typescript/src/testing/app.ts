@@ -19,13 +19,13 @@ export interface AppHost {
   disconnect(): void
   /** Is called with each unexpected exception of a handler. */
   onException(thrown: unknown): void
-  /** Is called with an error that no caller gets, such as that of a tick. */
+  /** Is called with an error that has no caller to receive it, such as an exception in a tick. */
   onFailure(thrown: unknown): void
 }
 
-/** An app in the test's process: the dispatcher of `serve`, whose connection is a link of the engine. */
+/** An app that runs in the test's process. It uses the same dispatcher as `serve`, but connects to the test engine. */
 export class LocalApp {
-  /** The app's first message. */
+  /** The `hello` message that the app sends when it connects, as JSON text. */
   readonly hello: string
   readonly #runtime: Runtime
   readonly #dispatcher: Dispatcher
@@ -40,7 +40,7 @@ export class LocalApp {
       log: { info() {}, error: (_, thrown) => host.onException(thrown) },
       clock: host.clock,
     })
-    // Memories also log warnings, which have no exception.
+    // Memories also logs warnings through `error`, without an exception. Those must not fail the test.
     const memories = new Memories(runtime.memories.maxBytes, {
       info() {},
       error: (_, thrown) => thrown === undefined || host.onFailure(thrown),
@@ -51,7 +51,7 @@ export class LocalApp {
     this.#dispatcher = new Dispatcher(this.#runtime, outbox, () => {})
   }
 
-  /** Returns the app's object for a session, or undefined if it is not built. */
+  /** Returns the session's in-memory object (`tx.memory`), or undefined if the app has not built it. */
   memoryOf(session: string): unknown {
     return this.#runtime.memories.peek(session)
   }
@@ -64,13 +64,16 @@ export class LocalApp {
     if (this.#hasEnded) return
     if (message.type === 'drained') return this.end()
     if (message.type === 'error') return this.host.onFailure(new BatonError(message.code, message.message))
-    // The real time that handlers take must not change what the node does, so the app gets no account to report it under.
+    // Without `account`, the app does not report how long its handlers take. Real time must not affect the test's node.
     if (message.type === 'run') delete message.account
     if (message.type === 'update') for (const signal of message.signals ?? []) delete signal.account
     this.#dispatcher.handle(message)
   }
 
-  /** Requests no more work. The app ends when its rooms have saved their memory, and its tasks have ended. */
+  /**
+   * Starts a graceful shutdown. The app gets no new work, and ends once its sessions' memory is saved and its tasks
+   * have ended.
+   */
   leave(): void {
     this.#send('{"type":"leaving"}')
   }

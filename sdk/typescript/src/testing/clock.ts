@@ -5,10 +5,10 @@ interface Timer {
   run(): void
 }
 
-/** The virtual time of a cluster, as its engine has last reported it, with the timers of its apps. */
+/** The virtual clock of a test cluster. It holds the time that the test engine last reported, and the apps' timers. */
 export class VirtualClock implements Clock {
   nowUs = 0
-  /** Earliest first. */
+  /** The pending timers, earliest first. */
   #timers: Timer[] = []
 
   now(): number {
@@ -23,7 +23,7 @@ export class VirtualClock implements Clock {
     }
   }
 
-  /** The time of the next timer, if there is one. */
+  /** When the next timer is due, in microseconds of virtual time. Undefined if no timer is set. */
   get nextUs(): number | undefined {
     return this.#timers[0]?.dueUs
   }

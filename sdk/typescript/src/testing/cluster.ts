@@ -8,20 +8,26 @@ import { TestApp, TestSession } from './session.js'
 import { login, type TestTab } from './tab.js'
 
 export interface TestOptions<S> {
-  /** Fields that differ from their defaults. They replace what `onCreate` has stored. */
+  /** Initial values for fields of the session's state. They replace what `onCreate` has stored. */
   state?: Partial<S>
   /** The identity with which the session is opened. Handlers see it, unless a request has its own. */
   identity?: string
-  /** The version that has stored `state`, to test `migrate`. That runs before the first request. */
+  /**
+   * The version under which `state` is stored. Set an older one to test `migrate`, which runs before the first request.
+   */
   stateVersion?: number
 }
 
-/** The type that an id selects. It is unchecked if the compiler does not know the id's beginning. */
+/**
+ * The session type that the prefix of `Id` names, or the general `SessionType` if the compiler does not know the
+ * prefix.
+ */
 type TypeOf<All extends Types, Id> = Id extends `${infer Name}:${string}` ? All[Name & keyof All] : SessionType
 
 /**
- * Returns a new session in memory, whose default id is `test:1`. Its time stands still, and its alarms and tasks wait, until the
- * test runs them. Its messages are listed, and not delivered. Its requests reject unless BATON_BIN or PATH has the program `baton`.
+ * Returns a new in-memory session for a test, by default with the id `test:1`. The clock, alarms and tasks only run
+ * when the test asks for that. Messages to other sessions are recorded in `messages`, and not delivered. Requests
+ * reject unless the program `baton` is in PATH or named by BATON_BIN.
  */
 export function testSession<T extends SessionType>(
   type: T,
@@ -89,7 +95,10 @@ export class TestCluster<All extends Types> extends TestApp {
     return login(this.#driver, id, user, options)
   }
 
-  /** With `types`, the new app is another version. It migrates each session before that session's next request. */
+  /**
+   * Replaces the app gracefully. Pass `types` to deploy another version, which migrates each session before its next
+   * request.
+   */
   override async deploy(types: Types = this.#driver.app.types): Promise<void> {
     await this.#driver.replaceApp(types, false)
   }

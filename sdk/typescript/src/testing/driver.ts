@@ -9,36 +9,37 @@ import { Engine } from './engine.js'
 import type { EngineEvent, ErrorBody, Report } from './protocol.js'
 import { Records } from './records.js'
 
-/** A command of the engine, without its `id`. */
+/** A command for the test engine, without the request `id` that `Driver.request` adds. */
 export type Command = { op: string } & Record<string, unknown>
 
 let lastCluster = 0
 
-/** Frees the clusters that no test can reach any more. */
+/** Frees a cluster in the test engine when its Driver has been garbage collected. */
 const unreachable = new FinalizationRegistry<{ engine: Engine; cluster: number }>(({ engine, cluster }) =>
   engine.stop(cluster),
 )
 
 /**
- * Drives one cluster of the engine. It sends an order with the commands of the test and the messages of the app, applies the
- * report, and repeats that while either side has more. The cluster starts with the first request.
+ * Drives one cluster in the test engine. The driver sends an order (a batch of the test's commands and the app's
+ * messages), applies the engine's report, and repeats until neither side has more to send. The cluster starts with the
+ * first request.
  */
 export class Driver {
   readonly records = new Records()
   readonly clock = new VirtualClock()
   /** Replaces each message of an app, given as JSON text. The SDK's own tests inject faults with it. */
   filter = (message: string): string => message
-  /** The latest app. Earlier ones may still finish their work. */
+  /** The app that was started last. Apps that it replaced may still be finishing their work. */
   app: LocalApp
 
   readonly #cluster = ++lastCluster
   #engine: Engine | undefined
   readonly #apps: LocalApp[] = []
-  /** The JSON texts of the next order's commands. */
+  /** The commands that wait to be sent to the test engine, each as JSON text. */
   readonly #commands: string[] = []
   readonly #requests = new Map<number, { resolve(reply: unknown): void; reject(error: unknown): void }>()
   #lastRequest = 0
-  /** The errors that have no caller. The request that ends next rejects with the first. */
+  /** Errors of background work, which has no caller. The next request to finish rejects with the first of them. */
   readonly #failures: unknown[] = []
   /** What handlers have thrown since the oldest pending request began. */
   readonly #exceptions: unknown[] = []
@@ -60,12 +61,15 @@ export class Driver {
     return type
   }
 
-  /** Adds a command to the next order. `name` and `text` are a further member and its JSON. An error fails the next request. */
+  /**
+   * Queues a command for the test engine. If given, the JSON `text` is added to the command as the field `name`. If the
+   * command fails, the next request rejects.
+   */
   enqueue(command: Command, name = '', text?: string): void {
     this.#commands.push(withMember(command, name, text))
   }
 
-  /** Resolves to the reply of a command, when all that it has caused is done. `input` is a JSON text. */
+  /** Sends a command, and resolves to its reply once all work that the command caused is done. `input` is JSON text. */
   request(command: Command, input?: string): Promise<any> {
     if (this.#end) return Promise.reject(this.#end)
     return new Promise((resolve, reject) => {
@@ -80,7 +84,7 @@ export class Driver {
     return (await this.#exchange({ items: { session, name } })).items ?? []
   }
 
-  /** Starts another app. The former one leaves, or ends at once if it has crashed. */
+  /** Starts a new app. The previous app shuts down gracefully, or ends at once if `hasCrashed` is true. */
   replaceApp(types: Types, hasCrashed: boolean): Promise<void> {
     const former = this.app
     if (hasCrashed) for (const app of this.#apps) app.end()
@@ -115,7 +119,9 @@ export class Driver {
     return app
   }
 
-  /** Exchanges orders and reports until neither side has more. It never rejects. */
+  /**
+   * Sends the queued commands to the test engine and handles its events, until neither side has more. Never rejects.
+   */
   async #run(): Promise<void> {
     if (this.#isRunning) return
     this.#isRunning = true
@@ -183,11 +189,15 @@ export class Driver {
     if (this.#requests.size === 0) this.#exceptions.length = 0
   }
 
-  /** The cause of the error is the handler's exception, which the node has not seen. */
+  /**
+   * Converts an error from the node to a BatonError whose `cause` is the matching exception of a handler, if there is
+   * one.
+   */
   #toError({ code, message, app_code: appCode }: ErrorBody): BatonError {
     const failures = this.#exceptions.map(thrown => ({ thrown, ...toFailure(thrown) }))
     const withText = failures.findLast(failure => message.endsWith(failure.message))
-    // A tab gets only the code of an exception, and so does any caller of a refusal.
+    // Fall back to the error code, because the exception's message reaches neither a tab nor the caller of a refused
+    // request.
     const withCode = failures.findLast(({ thrown }) => toFailure(thrown, code === 'bad_payload').code === code)
     const cause = (withText ?? withCode)?.thrown
     return new BatonError(code, message, { appCode, cause })

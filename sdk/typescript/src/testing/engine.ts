@@ -15,17 +15,20 @@ interface Waiter {
 
 let shared: Engine | undefined
 
-/** The process `baton test-engine`. It keeps this process alive only while it owes a report, and ends with its input. */
+/**
+ * The child process `baton test-engine`. It keeps Node.js running only while a response is pending, and exits when its
+ * stdin closes.
+ */
 export class Engine {
   readonly #program = process.env.BATON_BIN || 'baton'
   readonly #child: ChildProcessWithoutNullStreams
-  /** Oldest first. The engine responds to the orders of one cluster in order. */
+  /** The calls of `exchange` that wait for a report, oldest first. For each cluster, the engine responds in order. */
   readonly #waiters: Waiter[] = []
   #hasGreeted = false
   #stderr = ''
   #end: Error | undefined
 
-  /** Returns the engine of this process, and starts it if there is none, or if it has ended. */
+  /** Returns the engine that all tests of this process share. Starts one if none is running. */
   static shared(): Engine {
     if (!shared || shared.#end) shared = new Engine()
     return shared
@@ -40,7 +43,10 @@ export class Engine {
     createInterface({ input: child.stdout }).on('line', line => this.#receive(line))
   }
 
-  /** Sends an order, given as JSON text, and resolves to its report. It rejects if the engine is missing or has ended. */
+  /**
+   * Sends a request (`order`, as JSON text) to the engine, and resolves to the response. Rejects if the engine cannot
+   * start or has exited.
+   */
   exchange(cluster: number, order: string): Promise<Report> {
     if (this.#end) return Promise.reject(this.#end)
     return new Promise((resolve, reject) => {
@@ -50,7 +56,7 @@ export class Engine {
     })
   }
 
-  /** Frees a cluster, after its earlier orders. */
+  /** Tells the engine to free a cluster, after handling the requests already sent for that cluster. */
   stop(cluster: number): void {
     this.#child.stdin.write(`{"cluster":${cluster},"stop":true}\n`)
   }
@@ -69,7 +75,7 @@ export class Engine {
     try {
       protocol = JSON.parse(line).protocol
     } catch {
-      /* It is another program. */
+      /* The line is not JSON, so the program is not a test engine. */
     }
     this.#hasGreeted = protocol === protocolVersion
     if (this.#hasGreeted) return

@@ -2,7 +2,10 @@ import type { BatonError } from '../client.js'
 import type { Driver } from './driver.js'
 import type { FollowedRecord } from './records.js'
 
-/** A query that a tab follows. After each step of the test it has the reply for the session's present state. */
+/**
+ * A query that a test tab follows. After each step of the test, the last of `replies` reflects the session's current
+ * state.
+ */
 export class TestFollowed<Reply = any> {
   /** The replies that have arrived. A test may empty the list. */
   readonly replies: Reply[]
@@ -15,7 +18,7 @@ export class TestFollowed<Reply = any> {
     this.#record = record
   }
 
-  /** Why the latest run has failed, or why the query has ended. The next reply clears it. */
+  /** The error with which the query last failed or ended. The next successful reply clears it. */
   get error(): BatonError | undefined {
     return this.#record.error
   }

@@ -11,7 +11,7 @@ export interface ErrorBody {
   app_code?: string
 }
 
-/** What a session stores, except for its items. */
+/** What a session stores, except for the items of its collections. */
 export interface Stored {
   state: Record<string, unknown>
   alarms: { name: string; key: string; due_us: number; every_us: number; input?: unknown }[]
@@ -30,7 +30,7 @@ export interface Stored {
   kept_failures: number
 }
 
-/** An event that changes a session's record or a tab's. */
+/** An event from the test engine that changes a SessionRecord or a TabRecord. */
 export type RecordEvent =
   | { type: 'session'; session: string; stored: Stored }
   | { type: 'ended'; session: string }
@@ -55,6 +55,6 @@ export interface Report {
   now_us: number
   more?: boolean
   events?: EngineEvent[]
-  /** Each `value` is base64. */
+  /** The items of the requested collection. Each `value` is base64. */
   items?: { number?: number; key?: string; value: string }[]
 }

@@ -3,7 +3,7 @@ import type { Caller } from '../context.js'
 import type { Permission } from '../login.js'
 import type { RecordEvent, Stored } from './protocol.js'
 
-/** `to` is the id of a member or tab, if the push is private. */
+/** A push that a session has sent. For a private push, `to` is the id of the receiving member or tab. */
 export interface TestPush {
   topic: string
   value: any
@@ -16,14 +16,14 @@ export interface TestMessage {
   input: any
 }
 
-/** `from` is present if a member has sent the signal, and the node has relayed it. */
+/** A signal that a tab has received. `from` is the sender, if the node relayed the signal from a member. */
 export interface TestSignal {
   name: string
   value: any
   from?: Caller
 }
 
-/** `dueMs` counts from the start of the cluster. */
+/** A pending alarm. `dueMs` is when it runs, in milliseconds since the start of the cluster. */
 export interface TestAlarm {
   name: string
   key?: string
@@ -39,11 +39,11 @@ export interface TestTask {
   attempts: number
   outputs: number
   checkpoint?: unknown
-  /** The name of the wait or the sleep in which the task is. */
+  /** The name of the wait or sleep at which the task is suspended. */
   waitsFor?: string
-  /** The time at which that wait times out. It counts from the start of the cluster. */
+  /** When the task's wait or sleep times out, in milliseconds since the start of the cluster. */
   dueMs?: number
-  /** Why the task is held, if it is. */
+  /** Why the task cannot continue, if the session keeps it as failed work. */
   held?: string
 }
 
@@ -52,7 +52,7 @@ export class SessionRecord {
   stored: Stored = { state: {}, alarms: [], tasks: [], members: [], kept_failures: 0 }
   hasEnded = false
   readonly pushes: TestPush[] = []
-  /** All pushes, by their seq less one. Unlike `pushes`, no test empties it. */
+  /** All pushes of the session, indexed by sequence number minus one. Unlike `pushes`, tests never empty this list. */
   readonly allPushes: TestPush[] = []
   readonly messages: TestMessage[] = []
 
@@ -61,7 +61,7 @@ export class SessionRecord {
 
 /** What the engine has reported of one tab. */
 export class TabRecord {
-  /** Is set once the tab has attached. */
+  /** The tab's session. Undefined until the tab has attached. */
   session: SessionRecord | undefined
   caller: Caller = { id: '', identity: '', tab: '' }
   permission: Permission = 'listen'

@@ -18,7 +18,7 @@ type ItemsOf<C> =
       ? MapPage<T>['items']
       : never
 
-/** What a test does to the app and its clock. It concerns all sessions of a cluster. */
+/** The methods with which a test controls the app and the clock. They affect all sessions of the cluster. */
 export class TestApp {
   readonly #driver: Driver
 
@@ -27,9 +27,11 @@ export class TestApp {
   }
 
   /**
-   * Lets `ms` of virtual time pass. Alarms, their retries and ticks run at their times, and sessions expire. `advance(0)` runs the
-   * alarms that are due. It rejects if a session keeps the failure of an alarm. A task whose wait times out continues at that
-   * time, with its steps and further waits. No other task begins, but a running one may time out.
+   * Advances virtual time by `ms` milliseconds. Alarms, their retries and ticks run when they are due, and sessions
+   * expire. `advance(0)` runs the alarms that are due now. Rejects if an alarm ends up as failed work.
+   *
+   * A task whose wait times out continues at that time, with its steps and further waits. No other task starts, but a
+   * running task may time out.
    */
   async advance(ms: number): Promise<void> {
     if (!(ms >= 0 && ms <= 1e12)) throw new RangeError(`cannot advance by ${ms}: give 0 to 1e12 milliseconds`)
@@ -37,9 +39,11 @@ export class TestApp {
   }
 
   /**
-   * Runs tasks and their `done` handlers until each task has ended, waits or is held. It tries a held task once more. Calls may run
-   * meanwhile. Time stands still during an attempt, and passes as in `advance` until a retry, but not for a wait. It rejects if a
-   * session keeps the failure of a `done` handler.
+   * Runs tasks and their `done` handlers until each task has ended, is waiting, or is kept as failed work. A task that
+   * was already failed work gets one more attempt. The test may make calls meanwhile.
+   *
+   * The clock stands still during an attempt. It advances to the next retry as in `advance`, but not to the end of a
+   * wait. Rejects if a `done` handler ends up as failed work.
    */
   runTasks(): Promise<void> {
     return this.#driver.request({ op: 'run_tasks' })
@@ -50,21 +54,27 @@ export class TestApp {
     return this.#driver.replaceApp(this.#driver.app.types, true)
   }
 
-  /** Replaces the app as planned. `saveMemory` runs in the sessions that have members, and then their memory is built again. */
+  /**
+   * Replaces the app gracefully, as a deploy does. Sessions with members run `saveMemory`, and the new app rebuilds
+   * their memory.
+   */
   deploy(): Promise<void> {
     return this.#driver.replaceApp(this.#driver.app.types, false)
   }
 
-  /** Frees the cluster at once, and cancels its tasks. Otherwise it is freed when it is garbage. Later requests reject. */
+  /**
+   * Frees the cluster and cancels its tasks. Later requests reject. Without this call, garbage collection frees the
+   * cluster.
+   */
   stop(): void {
     this.#driver.stop()
   }
 }
 
 /**
- * A session in memory. Requests fail with the BatonError that a client would get; its `cause` is the handler's unexpected exception.
- * Each method resolves when all that it has caused is done, such as messages. It rejects with an error of that work which no
- * handler has taken.
+ * An in-memory session for tests. A request fails with the BatonError that a client would get, whose `cause` is the
+ * handler's unexpected exception. Each method resolves once all work that it caused is done, such as the delivery of
+ * messages, and rejects if that work fails with an unhandled error.
  */
 export class TestSession<T extends SessionType> extends TestApp {
   readonly #driver: Driver
@@ -85,7 +95,7 @@ export class TestSession<T extends SessionType> extends TestApp {
     return { ...this.#driver.typeOf(this.id).shape.createObject(new Draft(toState(this.#record.stored.state))) }
   }
 
-  /** The app's object for the session, or undefined if it is not built. */
+  /** The session's in-memory object (`tx.memory`), or undefined if the app has not built it. */
   get memory(): T['types']['memory'] | undefined {
     return this.#driver.app.memoryOf(this.id)
   }
@@ -145,7 +155,7 @@ export class TestSession<T extends SessionType> extends TestApp {
     }) as any
   }
 
-  /** Runs a call or a query as a back end, also an internal one. */
+  /** Runs a call or a query with the rights of a back end, so internal handlers are allowed too. */
   call<Name extends keyof Calls<T> & string>(
     name: Name,
     ...[input]: Arguments<Calls<T>[Name], never>
@@ -161,8 +171,9 @@ export class TestSession<T extends SessionType> extends TestApp {
   }
 
   /**
-   * Attaches a new tab that has a ticket: of a user, or anonymous. `onJoin` runs if it is its member's first. It fails with
-   * `bad_secret` if a login or a message has opened the session, because such a session has no ticket.
+   * Attaches a new tab with a ticket, as the user `identity` or anonymously. `onJoin` runs if this is the member's
+   * first tab. Fails with `bad_secret` if a login or a message opened the session, because such a session has no
+   * ticket.
    */
   join(identity = '', options?: { permission?: Permission }): Promise<TestTab<T>> {
     return join(this.#driver, this.id, identity, options?.permission ?? 'call')
@@ -173,7 +184,10 @@ export class TestSession<T extends SessionType> extends TestApp {
     return login(this.#driver, this.id, user, { claims: options?.claims })
   }
 
-  /** Runs a number of ticks, each after the calls of the one before, while the clock stands still. The session needs a member. */
+  /**
+   * Runs `count` ticks without advancing the clock. Each tick waits for the calls of the previous one. The session must
+   * have a member.
+   */
   async tick(count = 1): Promise<void> {
     for (let i = 0; i < count; i++) {
       const room = this.#driver.app.roomOf(this.id)
@@ -183,14 +197,18 @@ export class TestSession<T extends SessionType> extends TestApp {
     }
   }
 
-  /** Retries the kept failures once, as `baton session retry` does. It rejects with the error of one that is still kept. */
+  /**
+   * Retries the session's failed work once, as `baton session retry` does. If some work fails again, rejects with its
+   * error.
+   */
   retryFailures(): Promise<void> {
     return this.#request('retry')
   }
 
   /**
-   * Advances to the end of the session's TTL. `onExpiry` runs, and the session ends unless that has set an alarm or started a task.
-   * It fails with `bad_request` while the TTL does not run, such as while the session has members, alarms or tasks.
+   * Advances the clock to the end of the session's TTL. `onExpiry` runs, and the session ends unless the hook sets an
+   * alarm or starts a task. Fails with `bad_request` if the TTL is not counting down, for example because the session
+   * has members, alarms or tasks.
    */
   expire(): Promise<void> {
     return this.#request('expire')

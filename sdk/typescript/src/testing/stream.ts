@@ -3,7 +3,10 @@ import { toPayload } from '../streams/payload.js'
 import type { Driver } from './driver.js'
 import type { StreamRecord } from './records.js'
 
-/** A tab's end of a stream. It reads each message at once. Each method resolves when the hooks that it has caused have run. */
+/**
+ * The client side of a stream in a test. Incoming messages go to `received` at once. Each method resolves after the
+ * hooks that it triggers have run.
+ */
 export class TestStream<Input = any, Output = any> {
   /** The messages that have arrived. A test may empty the list. */
   readonly received: Output[]
@@ -13,7 +16,7 @@ export class TestStream<Input = any, Output = any> {
   constructor(
     driver: Driver,
     record: StreamRecord,
-    /** The id that handlers see. */
+    /** The stream's id, as handlers see it. */
     readonly id: string,
   ) {
     this.received = record.received as Output[]
@@ -37,7 +40,7 @@ export class TestStream<Input = any, Output = any> {
     await this.#driver.request(command, field === 'value' ? content : JSON.stringify(content))
   }
 
-  /** Ends the tab's messages. */
+  /** Tells the session that the tab will send no more messages on this stream. */
   end(): Promise<void> {
     return this.#driver.request({ op: 'end_stream', stream: this.#record.number })
   }

@@ -9,7 +9,10 @@ import { TestFollowed } from './followed.js'
 import type { TabRecord, TestSignal } from './records.js'
 import { TestStream } from './stream.js'
 
-/** One tab of a page in a session. It is the `Caller` that handlers see. */
+/**
+ * A simulated browser tab that is attached to a session. Its `id`, `identity` and `tab` are what handlers see as the
+ * caller.
+ */
 export class TestTab<T extends SessionType> implements Caller {
   readonly id: string
   readonly identity: string
@@ -33,7 +36,7 @@ export class TestTab<T extends SessionType> implements Caller {
     this.#record = record
   }
 
-  /** An expulsion may change it. */
+  /** The tab's current permission. It can change when the user is expelled and `authorize` runs again. */
   get permission(): Permission {
     return this.#record.permission
   }
@@ -69,7 +72,10 @@ export class TestTab<T extends SessionType> implements Caller {
     return new TestFollowed(this.#driver, record)
   }
 
-  /** Passes a signal to its handler, or relays it to the other tabs. It fails with `unknown_method` if the type does neither. */
+  /**
+   * Sends a signal to its handler, or to the other tabs if the session type relays it. Otherwise fails with
+   * `unknown_method`.
+   */
   sendSignal<Name extends keyof Signals<T> & string>(
     name: Name,
     ...[value]: undefined extends Signals<T>[Name] ? [Signals<T>[Name]?] : [Signals<T>[Name]]
@@ -88,12 +94,18 @@ export class TestTab<T extends SessionType> implements Caller {
     return new TestStream(this.#driver, record, await this.#driver.request(command, input))
   }
 
-  /** Ends the tab without a word to the session, as the loss of its device does. Its streams close as `lost` after a minute. */
+  /**
+   * Disconnects the tab without notifying the session, as if its device went offline. Its streams close as `lost` after
+   * a minute.
+   */
   drop(): Promise<void> {
     return this.#request('drop')
   }
 
-  /** Closes the tab. `onLeave` runs if it was its member's last, and `saveMemory` before that if it was the session's last. */
+  /**
+   * Closes the tab. `onLeave` runs if this was the member's last tab. If it was the session's last tab, `saveMemory`
+   * runs first.
+   */
   leave(): Promise<void> {
     return this.#request('leave')
   }

@@ -1,17 +1,24 @@
-// What follows from each change of a document, whether a page or a handler has made it.
+// Stores each change of a document, from a page or a handler, and schedules `onChange` and the erasure of deleted
+// content.
 import type { Change } from './replica.js'
 import { leaveMarks } from './rules.js'
 import { addBlob, addUpdate, compactIfDue, type DocTx, type Draft, storedBytes } from './storage.js'
 
-/** `onChange` runs so long after the first change that it has not seen. */
+/** The delay between a change and the run of `onChange`. Further changes in that time share the same run. */
 const changeDelayMs = 2000
 
-/** Deleted content stays in the storage for so long. A compaction writes the whole document, so a larger one waits longer. */
+/**
+ * Returns how long deleted content stays in the storage of a document of `bytes` bytes. Erasing it rewrites the whole
+ * document, so larger documents wait longer.
+ */
 const erasureDelayMs = (bytes: number) => Math.min(10_000 + Math.ceil(bytes / 4), 15 * 60_000)
 
 export const erasureAlarm = { key: 'erase' }
 
-/** Stores and pushes a change that the memory has applied. With `upload`, that blob has the change. */
+/**
+ * Stores and pushes a change that is already applied to the in-memory document. With `upload`, the uploaded blob is
+ * stored as it is.
+ */
 export function storeChange(tx: DocTx, change: Change, upload?: { draft: Draft; update: Uint8Array }): void {
   const hasDebris = upload !== undefined && upload.update.length > change.update.length
   noteChange(tx, change, hasDebris)
@@ -20,7 +27,10 @@ export function storeChange(tx: DocTx, change: Change, upload?: { draft: Draft; 
   if (change.deletes) compactIfDue(tx)
 }
 
-/** Is called before a change is stored and pushed. With `hasDebris`, more than the change is stored. */
+/**
+ * Updates the document's size estimate, and schedules erasure and `onChange`. Call it before the change is stored and
+ * pushed. `hasDebris` means that the stored update has redundant or deleted content besides the change.
+ */
 export function noteChange(tx: DocTx, change: Change, hasDebris = false): void {
   const replica = tx.memory,
     { state } = tx
@@ -40,7 +50,7 @@ export function setChangeAlarm(tx: DocTx): void {
   tx.setAlarm('yjs.changed', { afterMs: tx.state.yChangeAt - Date.now() })
 }
 
-/** Has the document compacted after a while, unless that is planned. */
+/** Schedules a compaction that erases deleted content, unless one is already scheduled. */
 export function scheduleErasure(tx: DocTx): void {
   const { state } = tx
   if (state.yEraseAt && state.yEraseAt > Date.now()) return
@@ -52,14 +62,15 @@ export function setErasureAlarm(tx: DocTx): void {
   tx.setAlarm('yjs.compact', { ...erasureAlarm, afterMs: tx.state.yEraseAt! - Date.now() })
 }
 
-/** Runs `onChange`. The hook's own edits do not announce it again. */
+/** Runs `onChange`. Edits that the hook itself makes do not schedule another run. */
 export async function runOnChange(tx: DocTx): Promise<void> {
   const replica = tx.peekMemory()
   replica.isChangeAnnounced = true
   tx.state.yChangeAt = 0
   try {
     await replica.rules.onChange?.(tx)
-    void tx.memory // outdates the memories of other apps, which take the alarm for set
+    // Using `tx.memory` invalidates the replicas in other apps, which still assume that the alarm is set.
+    void tx.memory
   } finally {
     replica.isChangeAnnounced = false
   }

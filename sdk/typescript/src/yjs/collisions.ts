@@ -1,11 +1,12 @@
-// If two Y.Docs write under one client id, their edits get the same ids. Yjs takes the second edit for a repeat, and ignores it.
+// Detects two Y.Docs that write under one client id. Their edits get the same ids, so Yjs would ignore the second edit
+// as a duplicate.
 import * as Y from 'yjs'
 
 export const collisionCode = 'client_id_collision'
 export const collisionMessage =
   'two Y.Docs have made different edits under one client id: copy what is unsaved, and start with a new Y.Doc'
 
-/** Reports whether a document has other edits under the ids of an update's structs. Deleted content cannot be compared. */
+/** Reports whether `doc` has different content under the id of any of `structs`. Deleted content cannot be compared. */
 export function collides(doc: Y.Doc, structs: readonly Y.AbstractStruct[]): boolean {
   for (const theirs of structs) {
     const { client, clock } = theirs.id
@@ -24,7 +25,10 @@ const hasContent = (struct: Y.AbstractStruct): struct is Y.Item =>
 const originAt = ({ id, origin }: Y.Item, clock: number) =>
   clock > id.clock ? Y.createID(id.client, clock - 1) : origin
 
-/** Compares the part in which two items overlap. `theirs` is decoded, so it names its parent only if it has no neighbour. */
+/**
+ * Reports whether two items differ where their clock ranges overlap. `theirs` comes from a decoded update, so it names
+ * its parent only if it has no neighbour.
+ */
 function differ(doc: Y.Doc, ours: Y.Item, theirs: Y.Item): boolean {
   const from = Math.max(ours.id.clock, theirs.id.clock)
   const to = Math.min(ours.id.clock + ours.length, theirs.id.clock + theirs.length)
@@ -51,7 +55,10 @@ function differ(doc: Y.Doc, ours: Y.Item, theirs: Y.Item): boolean {
 
 const rootNameOf = (doc: Y.Doc, item: Y.Item) => [...doc.share].find(([, type]) => type === item.parent)?.[0]
 
-/** Objects are not compared, because a page may have changed them in place. Yjs replaces half a surrogate pair with U+FFFD. */
+/**
+ * Reports whether two primitive values differ. Objects are not compared, because a page may have changed them in place.
+ * Surrogates all count as U+FFFD, because Yjs replaces half a pair with that character.
+ */
 function valuesDiffer(ours: unknown, theirs: unknown): boolean {
   if (ours === theirs) return false
   if (typeof ours === 'string' && typeof theirs === 'string') return normalize(ours) !== normalize(theirs)

@@ -14,23 +14,27 @@ import {
   writePieces,
 } from './storage.js'
 
-/** Edits wait for one step at most. */
+/** How many bytes one step of a compaction writes. An edit waits for at most one step. */
 const stepBytes = 4 * pieceBytes
 
-/** An app that cannot keep the memory between two steps must not write for ever. The next fold tries again. */
+/**
+ * How often a compaction may begin before it gives up. It begins again whenever the app loses the in-memory document
+ * between two steps, which must not go on for ever. The next `fold` starts a new compaction.
+ */
 const attemptsMax = 3
 
 /**
- * Runs one step of a compaction, and sets the alarm for the next. The first step folds the tail, the next encodes the document, and
- * only the last changes what readers see. Edits in between go to the tail and to later blobs, which stay. If the memory is lost,
- * it begins again.
+ * Runs one step of a compaction, and sets the alarm for the next step. The first step merges the recent updates (the
+ * tail) into a blob. The following steps encode and write the whole document, and only the last step changes what
+ * readers see. Edits made meanwhile go to the tail and to later blobs, which are kept. If the app loses the in-memory
+ * document, the compaction starts over.
  */
 export function compact(tx: DocTx): void {
   const replica = tx.peekMemory(),
     { state } = tx
   if (!state.yCompaction) {
     prepare(tx)
-    // A step that changes the memory writes little, because what it writes counts towards the memory's size.
+    // End the step here: `fold` changes the memory, and all that such a step writes counts towards the memory's size.
     if (fold(tx)) return tx.setAlarm('yjs.compact', { afterMs: 0 })
   }
   if (state.yCompaction!.id !== replica.snapshot?.id) begin(tx)
@@ -38,7 +42,8 @@ export function compact(tx: DocTx): void {
   if (!draft) return
   const { bytes, upload } = replica.snapshot!
   const isTooLarge = draft.bytes + storedBytes(tx) - bytesOf(state.yBlobs.slice(0, draft.replaces)) > storedBytesMax
-  // A reader that has a later blob does not read the first blob again, and so would miss an upload in it.
+  // Give up on the upload if blobs were added meanwhile. A reader that has one of them does not reread the first blob,
+  // and would miss the upload in it.
   if (upload && (isTooLarge || state.yBlobs.length > draft.replaces)) {
     discard(tx, draft)
     return end(tx)
@@ -53,8 +58,9 @@ export function compact(tx: DocTx): void {
 }
 
 /**
- * Begins a compaction whose blob, `bytes`, has the document and an upload. That is for an upload which replaces so much that the
- * storage cannot hold both. The upload takes effect in the last step; if the memory is lost before, its page sends it again.
+ * Starts a compaction that writes `bytes`, the document with `upload` applied. This is for an upload that replaces so
+ * much content that the storage cannot hold both the old and the new. The upload takes effect in the last step. If the
+ * app loses the in-memory document before that, the page sends the upload again.
  */
 export function compactWithUpload(tx: DocTx, upload: Uint8Array, bytes: Uint8Array): void {
   const { state } = tx,
@@ -102,6 +108,7 @@ function applyUpload(tx: DocTx, upload: Uint8Array, blob: Uint8Array): void {
 function end(tx: DocTx): void {
   tx.state.yCompaction = null
   tx.peekMemory().snapshot = undefined
-  if (tx.state.yEraseAt) setErasureAlarm(tx) // it may have run as a step of this compaction
+  // Set the erasure alarm again: it may have fired meanwhile, and only run a step of this compaction.
+  if (tx.state.yEraseAt) setErasureAlarm(tx)
   compactIfDue(tx)
 }

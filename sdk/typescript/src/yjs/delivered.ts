@@ -1,10 +1,10 @@
 import * as Y from 'yjs'
 import type { DeleteSet } from './encoding.js'
 
-/** The delete sets are merged when there are more. */
+/** How many delete sets may accumulate before they are merged into one. */
 const deleteSetsMax = 200
 
-/** The insertions and deletions that a session has delivered to a page, and therefore stores. */
+/** Tracks the insertions and deletions that a page has received from its session, and so knows to be stored. */
 export class Delivered {
   readonly #clocks = new Map<number, number>()
   #deleteSets: DeleteSet[] = []
@@ -53,7 +53,7 @@ interface Range {
   len: number
 }
 
-/** Both lists are sorted and merged. */
+/** Reports whether each range of `inner` lies within a range of `outer`. Both lists must be sorted and merged. */
 function covers(outer: readonly Range[], inner: readonly Range[]): boolean {
   let at = 0
   return inner.every(({ clock, len }) => {

@@ -1,4 +1,4 @@
-// The changes that the application's handlers make.
+// Implements editYDoc, with which the application's handlers change a document.
 import * as Y from 'yjs'
 import { runHasEnded } from '../adapter.js'
 import { AppError } from '../index.js'
@@ -10,7 +10,7 @@ import { type Change, hasChanges, type Replica } from './replica.js'
 import { holdsContent } from './size.js'
 import { type DocTx, storedBytes, storedBytesMax } from './storage.js'
 
-/** A handler writes at most 3 MiB. */
+/** The limit on the total size of one handler's edits. It is below the 3 MiB that a handler may write. */
 const editBytesMax = 2 << 20
 
 /** The bytes of the edits that each running handler has made. */
@@ -18,14 +18,15 @@ const editedBytes = new WeakMap<DocTx, number>()
 
 let isEditing = false
 
-/** See editYDoc. The edit is complete when this returns, so edits cannot overlap. */
+/** Implements editYDoc. The edit runs synchronously, although the result is a promise, so edits cannot overlap. */
 export function edit(tx: DocTx, work: (doc: Y.Doc) => unknown): Promise<void> {
   if (isEditing) throw new TypeError('editYDoc was called within editYDoc: change the document that you have')
   isEditing = true
   try {
     return Promise.resolve(editOrRollBack(tx, work))
   } catch (thrown) {
-    return Promise.reject(thrown instanceof Error ? runHasEnded(thrown) : thrown) // a forgotten await must not end the app
+    // Mark the error, so that an unhandled rejection after a forgotten `await` does not end the app.
+    return Promise.reject(thrown instanceof Error ? runHasEnded(thrown) : thrown)
   } finally {
     isEditing = false
   }
@@ -72,13 +73,16 @@ function replicaOf(tx: DocTx): Replica {
 
 function refuseAsync(result: unknown): void {
   if (!(result instanceof Promise)) return
-  result.catch(() => {}) // its later changes throw
+  // The async function will reject if it changes the document later. Ignore that rejection.
+  result.catch(() => {})
   throw new TypeError('the function of editYDoc must not be async: await what you need first')
 }
 
 const hasEditedSubdoc = (doc: Y.Doc) => [...doc.subdocs].some(subdoc => subdoc.store.clients.size > 0)
 
-/** Applies the rules for a page's update to a change that the document has already. */
+/**
+ * Validates a handler's change, which is already applied to the document, by the same rules as an update from a page.
+ */
 function check(tx: DocTx, replica: Replica, change: Change | undefined): void {
   const { doc } = replica,
     { structs } = change ? decodeStructs(change.update) : { structs: [] }

@@ -1,17 +1,20 @@
-// Writes updates that Yjs has no function for. Pages and apps both use it.
+// Encodes partial updates that the API of Yjs cannot produce. Pages and apps both use this module.
 import * as Y from 'yjs'
 
 export type Struct = Y.Item | Y.GC
 export type DeleteSet = ReturnType<typeof Y.createDeleteSet>
 
-/** Returns the ids that a struct of a decoded update needs for its place. */
+/** Returns the ids of the neighbours and the parent that Yjs needs in order to insert a decoded struct. */
 export function referencesOf(struct: Y.AbstractStruct): Y.ID[] {
   return struct instanceof Y.Item
     ? [struct.origin, struct.rightOrigin, struct.parent].filter(reference => reference instanceof Y.ID)
     : []
 }
 
-/** Each run has consecutive structs of one client. It begins at the client's clock in `from`, or else with its first struct. */
+/**
+ * Encodes structs and deletions as one update. Each of `runs` has consecutive structs of one client, and is written
+ * from that client's clock in `from`, or whole if `from` has none.
+ */
 function encodeUpdate(
   runs: readonly (readonly Struct[])[],
   ds: DeleteSet,
@@ -40,8 +43,9 @@ function encodeUpdate(
 }
 
 /**
- * Encodes the deletions `ds`, and what the clients in `from` have added since their clocks there. With `omitsDeleted` it leaves out
- * deleted content, also what an UndoManager or `gc: false` keeps in the document. Updates that Yjs holds back are never included.
+ * Encodes an update with the deletions `ds`, and with all that each client in `from` has inserted since its clock in
+ * `from`. `omitsDeleted` leaves out deleted content, even if an UndoManager or `gc: false` keeps it in the document.
+ * Pending updates, which Yjs cannot apply yet, are never included.
  */
 export function encodeSince(
   doc: Y.Doc,

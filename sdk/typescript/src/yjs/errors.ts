@@ -4,7 +4,10 @@ import type { BatonError } from '../client.js'
 export const codeOf = (error: unknown): string => String((error as BatonError | undefined)?.code)
 export const appCodeOf = (error: unknown): string | undefined => (error as BatonError | undefined)?.appCode
 
-/** Returns a refusal that the page has found itself, in the form that the app's refusals have. */
+/**
+ * Returns an error for a problem that the page detects itself. It has the same fields as an `application_error` from
+ * the app.
+ */
 export function refusal(appCode: string, message: string, retryable = false): Error {
   return Object.assign(new Error(message), { code: 'application_error', appCode, retryable })
 }

@@ -1,13 +1,15 @@
-// Keeps invalid updates out of a document. Yjs applies an update as far as it gets, and keeps the parts that it cannot place.
+// Keeps invalid updates out of a document. Yjs alone would apply a part of such an update, and keep the rest pending.
 import { createContext, Script } from 'node:vm'
 import * as Y from 'yjs'
 import { AppError } from '../index.js'
 import { type DeleteSet, referencesOf, type Struct } from './encoding.js'
 
-/** Yjs recurses into nested values and types, and a page may have a smaller stack than the app. */
+/**
+ * How deeply values and types may be nested. Yjs recurses into them, and a page may have a smaller stack than the app.
+ */
 const depthMax = 200
 
-/** Sums of clocks must stay exact. */
+/** The upper bound of a struct's clock, low enough that sums of clocks are safe integers. */
 const clockMax = 2 ** 48
 
 export interface Decoded {
@@ -28,7 +30,10 @@ export function inspect(doc: Y.Doc, update: Uint8Array): Decoded {
   return { structs, ds: Y.mergeDeleteSets([ds]) }
 }
 
-/** Yjs ignores the bytes after an update, and reads many an update of the format V2 as an empty one with such bytes. */
+/**
+ * Decodes a V1 update, and throws `invalid_update` if bytes are left over. Yjs ignores trailing bytes, and so would
+ * read many V2 updates as empty.
+ */
 function decodeWhole(update: Uint8Array): Decoded {
   let input!: Y.UpdateDecoderV1['restDecoder']
   class Decoder extends Y.UpdateDecoderV1 {
@@ -81,7 +86,10 @@ function isTooDeep(value: unknown, depth: number): boolean {
   return depth > depthMax || Object.values(value).some(part => isTooDeep(part, depth + 1))
 }
 
-/** Finds an order in which each struct follows all that it refers to, and returns the clocks that the clients then have. */
+/**
+ * Checks, without changing `doc`, that the structs can be inserted so that each comes after those that it refers to.
+ * Returns a function that gives each client's clock after the insertion.
+ */
 function simulate(doc: Y.Doc, structs: Struct[]): (client: number) => number {
   const clocks = new Map<number, number>(),
     unplaced = new Map<number, Struct[]>()
@@ -90,7 +98,8 @@ function simulate(doc: Y.Doc, structs: Struct[]): (client: number) => number {
   for (const struct of structs.toReversed())
     unplaced.get(struct.id.client)?.push(struct) ?? unplaced.set(struct.id.client, [struct])
 
-  const waiting = new Set<number>() // the clients in goals
+  // The clients that have an id on the stack `goals`. Needing one of them again means a cycle.
+  const waiting = new Set<number>()
   for (const { id, length } of structs) {
     for (let goals = [Y.createID(id.client, id.clock + length - 1)], goal; (goal = goals.at(-1));) {
       if (isPlaced(goal)) {
@@ -116,7 +125,10 @@ export function apply(doc: Y.Doc, update: Uint8Array, structs: Struct[]): void {
   checkApplied(doc, structs)
 }
 
-/** Checks what shows only when the document has the structs of an update. */
+/**
+ * Runs the checks that are only possible after an update was applied: nothing is pending, and no type is nested too
+ * deeply.
+ */
 export function checkApplied(doc: Y.Doc, structs: readonly Struct[]): void {
   if (doc.store.pendingStructs || doc.store.pendingDs) throw invalid('a part of it has no place in the document')
   for (const struct of structs) {
@@ -136,7 +148,10 @@ const missing = () =>
 const sandbox: { work?: (() => unknown) | undefined } = createContext({}),
   callWork = new Script('work()')
 
-/** Returns the time limit for an update. A limit costs a thread, so a key press has none: it is too short for more than a few structs. */
+/**
+ * Returns the time limit for processing an update. Enforcing a limit costs a thread, so a tiny update such as a key
+ * press gets none: it has only a few structs.
+ */
 export function timeLimitMs(update: Uint8Array): number | undefined {
   return update.length <= 64 ? undefined : Math.ceil(1000 + (400 * update.length) / 2 ** 20)
 }

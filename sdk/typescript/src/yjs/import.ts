@@ -5,13 +5,18 @@ import type { Protocol } from './protocol.js'
 import { Transfer } from './transfer.js'
 
 export interface ImportOptions {
-  /** As for a provider. It must be at least the type's `minSchemaVersion`. The default is 0. */
+  /**
+   * The version of the editor's schema that the update uses. It must be at least the type's `minSchemaVersion`. The
+   * default is 0.
+   */
   schemaVersion?: number
-  /** Stops the import after the piece that is on its way. If that is the last, the import succeeds. */
+  /** Stops the import after the piece that is being sent. If that is the last piece, the import still succeeds. */
   signal?: AbortSignal
 }
 
-/** A busy document gets so long. That outlasts the uploads that other imports have left behind. */
+/**
+ * How long an import retries while the document is busy. Abandoned uploads of other imports expire within this time.
+ */
 const patienceMs = 300_000
 
 /**

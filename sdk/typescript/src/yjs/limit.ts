@@ -1,16 +1,20 @@
-// The limit of a document's size. It applies to the result of a change, so an author can remove what does not fit.
+// Enforces the size limit of a document. The limit applies to the result of a change, so an author can delete content
+// to make room.
 import { AppError } from '../index.js'
 import type { Replica } from './replica.js'
 
-/** The limit leaves room in the storage for the changes that a compaction has yet to merge. */
+/** The highest size limit that a document may have. It leaves storage for changes that are not compacted yet. */
 export const documentBytesMax = 10 << 20
 
-/** An insertion that was refused and undone still leaves the mark of a deleted range. Such marks may exceed the limit by a tenth. */
+/**
+ * Returns the size limit in bytes for a change. A change without content may exceed `maxBytes` by a tenth (at least 64
+ * KiB), because an insertion that was refused and undone still leaves a tombstone to save.
+ */
 export function limitOf({ rules: { maxBytes } }: Replica, hasContent: boolean): number {
   return hasContent ? maxBytes : maxBytes + Math.max(maxBytes / 10, 64 << 10)
 }
 
-/** Throws if a change that adds and frees so many bytes makes the document larger, and too large. */
+/** Throws `document_full` if a change adds more bytes than it frees, and the document would then exceed its limit. */
 export function checkSize(
   replica: Replica,
   added: { bytes: number; hasContent: boolean },

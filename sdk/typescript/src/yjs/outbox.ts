@@ -2,12 +2,12 @@ import * as Y from 'yjs'
 import type { Delivered } from './delivered.js'
 import { encodeSince } from './encoding.js'
 
-/** More updates are encoded again as one, because merging them takes quadratic time. */
+/** With more updates than this, the outbox re-encodes them as one, because Y.mergeUpdates takes quadratic time. */
 const updatesMax = 200
 
 /** Holds the changes of a page's document until they are saved. Changes are numbered from 1. */
 export class Outbox {
-  /** `number` is that of the last change in the update. */
+  /** The unsaved updates, oldest first. `number` is the number of the last change in each update. */
   #entries: { update: Uint8Array; number: number }[] = []
   #last = 0
   #waiters: { number: number; resolve(): void; reject(error: unknown): void }[] = []
@@ -22,7 +22,10 @@ export class Outbox {
     if (this.#entries.push({ update, number: ++this.#last }) > updatesMax) this.condense()
   }
 
-  /** Returns all changes as one update. They stay until `confirm` gets the number. */
+  /**
+   * Returns all unsaved changes as one update. They stay in the outbox until `confirm` is called with the returned
+   * number.
+   */
   peek(): { update: Uint8Array; number: number } {
     return { update: Y.mergeUpdates(this.#entries.map(entry => entry.update)), number: this.#last }
   }
@@ -33,7 +36,10 @@ export class Outbox {
     this.#waiters = this.#waiters.filter(waiter => waiter.number > number)
   }
 
-  /** Encodes the changes again from the document. With `omitsDeleted`, that leaves out content that has been deleted since. */
+  /**
+   * Re-encodes the unsaved changes from the document, as one update. `omitsDeleted` leaves out content that was deleted
+   * since.
+   */
   condense(omitsDeleted = this.doc.gc): void {
     if (this.isEmpty) return
     const from = new Map<number, number>(),
@@ -48,7 +54,10 @@ export class Outbox {
     ]
   }
 
-  /** Replaces the changes with all that the document has beyond `stored`, which is the whole stored document. */
+  /**
+   * Replaces the outbox's content with all that the local document has and `stored` lacks. `stored` must cover the
+   * whole stored document.
+   */
   reconcile(stored: Delivered): void {
     const { doc } = this,
       from = new Map([...doc.store.clients.keys()].map(client => [client, stored.clockOf(client)]))
@@ -58,7 +67,7 @@ export class Outbox {
     this.confirmIfIn(stored)
   }
 
-  /** Confirms the changes if the session has them all, from whichever page. */
+  /** Marks the changes as saved if the session already has all of them, even if another page sent them. */
   confirmIfIn(stored: Delivered): void {
     if (this.#entries.every(entry => stored.has(entry.update))) this.confirm(this.#last)
   }

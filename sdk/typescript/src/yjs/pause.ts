@@ -1,4 +1,4 @@
-/** Returns 0.1 to 10 seconds: more after each failure. */
+/** Returns a random retry delay between 100 and 10,000 milliseconds, which grows exponentially with `failures`. */
 export const backoffMs = (failures: number): number => (Math.min(200 * 2 ** failures, 10_000) * (1 + Math.random())) / 2
 
 /** Waits for `ms`, which may be infinite, or until one of the signals aborts. */

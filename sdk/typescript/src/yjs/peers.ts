@@ -1,24 +1,25 @@
 import type { Awareness } from 'y-protocols/awareness'
 import type { Presence } from '../client.js'
 
-/** The presence of a tab with a provider. */
+/** The presence value that a provider publishes for its tab: the Yjs client id and the awareness state. */
 export interface Shown {
   clientID: number
   state: Record<string, unknown>
 }
 
-/** Yjs's own client ids have 32 bits. */
+/** The largest client id that Yjs generates. Substitute ids start above it. */
 const clientIDMax = 2 ** 32 - 1
 
 /**
- * Shows the presence of the other tabs in an Awareness. A tab has one state, under the client id that it names. If several tabs
- * name one id, each gets a substitute, so no tab can replace or remove the state of another.
+ * Copies the presence of the other tabs into an Awareness. Each tab has one state, under the client id that the tab
+ * claims. If several tabs claim the same id, each gets a substitute id, so that no tab can replace or remove another's
+ * state.
  */
 export class Peers {
   #shown = new Map<number, { identity: string; tab: string; text: string }>()
   #lastSubstitute = clientIDMax
 
-  /** `origin` is that of the Awareness's events. */
+  /** `origin` is passed to the listeners of `awareness` with each event that this class emits. */
   constructor(
     private readonly awareness: Awareness,
     private readonly origin: unknown,
@@ -55,7 +56,8 @@ export class Peers {
       if (former) updated.push(id)
       else added.push(id)
       awareness.states.set(id, state)
-      awareness.meta.set(id, { clock: 0, lastUpdated: Infinity }) // a presence ends with its tab, and needs no timeout
+      // Infinity disables the Awareness's timeout. Baton removes a tab's presence when the tab leaves.
+      awareness.meta.set(id, { clock: 0, lastUpdated: Infinity })
     }
     const removed = [...before.keys()].filter(id => !this.#shown.has(id))
     for (const id of removed) {

@@ -1,17 +1,26 @@
 import { pause } from './pause.js'
 
-/** A WebSocket carries 480 streams, and a document takes three. The page's other sessions need some, too. */
+/**
+ * How many documents may share a client's WebSocket. Each takes three of its 480 streams, and the page's other sessions
+ * need some too.
+ */
 const placesMax = 128
 
-/** A node authorizes a user 100 times a second. */
+/** The minimum interval between a client's HTTP polls, because a node authorizes a user at most 100 times a second. */
 const turnMs = 25
 
-/** A browser has six connections for a host over HTTP/1.1. A request that waits for one of them would time out and be repeated. */
+/**
+ * The limit on concurrent HTTP requests. Over HTTP/1.1 a browser has six connections to a host, and a request that
+ * waits for a free one could time out and be repeated.
+ */
 const requestsMax = 4
 
 const all = new WeakMap<object, Places>()
 
-/** Shares a client's WebSocket among its providers. Those without a place take turns to poll over HTTP. */
+/**
+ * Hands out the limited slots (places) on a client's WebSocket to its providers. Providers without a slot take turns
+ * polling over HTTP.
+ */
 export class Places {
   #taken = 0
   #lastTurnAt = -Infinity
@@ -26,14 +35,14 @@ export class Places {
     return this.#taken < placesMax
   }
 
-  /** Returns the function that gives the place back, or undefined if none is free. */
+  /** Takes a slot on the WebSocket. Returns a function that releases the slot, or undefined if none is free. */
   take(): (() => void) | undefined {
     if (!this.hasFree) return undefined
     this.#taken++
     return () => void this.#taken--
   }
 
-  /** It throws if the signal aborts. */
+  /** Waits until the caller may poll, at least `turnMs` after the previous caller. Throws if the signal aborts. */
   async waitForTurn(signal: AbortSignal): Promise<void> {
     const now = performance.now()
     this.#lastTurnAt = Math.max(now, this.#lastTurnAt + turnMs)
@@ -41,7 +50,7 @@ export class Places {
     signal.throwIfAborted()
   }
 
-  /** Makes a request over HTTP as soon as few others are under way. Writes go first. */
+  /** Calls `send` once fewer than `requestsMax` HTTP requests are in flight. Waiting writes go before waiting reads. */
   async request<T>(kind: 'write' | 'read', send: () => Promise<T>): Promise<T> {
     const waiting = this.#waiting
     if (this.#requests < requestsMax) this.#requests++

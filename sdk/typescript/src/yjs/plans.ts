@@ -1,20 +1,25 @@
-// The state has all work that a document has planned, because the restore of a session drops its alarms.
+// Restoring a session drops its alarms. So a document records all scheduled work in its state, and this module sets the
+// alarms from there.
 import { setChangeAlarm, setErasureAlarm } from './changes.js'
 import type { DocTx, DocView, Upload } from './storage.js'
 
-/** An upload is abandoned so long after its latest piece. */
+/** How long the session waits for the next piece of an upload before it discards the upload. */
 export const uploadIdleMs = 120_000
 
 export function setUploadAlarm(tx: DocTx, upload: Upload): void {
   tx.setAlarm('yjs.abandon', { key: upload.id, afterMs: upload.expiresAt - Date.now() })
 }
 
-/** Sets the alarms of the planned work again, once for each memory: a restored session has a new one. Each write ends with it. */
+/**
+ * Sets the alarms for the scheduled work in the state again, in case a restore has dropped them. Every write calls this
+ * function, but it acts only once for each Replica. A restored session gets a new Replica.
+ */
 export function resumePlans(tx: DocTx): void {
   const replica = tx.peekMemory(),
     { state } = tx
   if (replica.hasResumedPlans) return
-  if (dueTimesOf(state).length > 0) void tx.memory // unless the alarms are committed, the memory is dropped
+  // After a use of `tx.memory`, a failed commit drops the replica, and with it the flag below.
+  if (dueTimesOf(state).length > 0) void tx.memory
   replica.hasResumedPlans = true
   for (const upload of state.yUploads) setUploadAlarm(tx, upload)
   if (state.yCompaction) tx.setAlarm('yjs.compact', { afterMs: 0 })

@@ -3,38 +3,51 @@
 /** An update beyond this size is sent and stored in pieces of this size. */
 export const pieceBytes = 256 << 10
 
-/** The topic of a document's pushes. A push has one update, or null if the update is too large and must be read. */
+/**
+ * The topic of a document's pushes. A push carries one update, or null to tell pages to read the changes with
+ * `yjs.read`.
+ */
 export const topic = 'yjs'
 
-/** The next piece that a reader wants. It has all pieces and blobs before it. */
+/** A reader's position in the stored document: the next piece to read. The reader has all earlier pieces and blobs. */
 export interface Cursor {
   blob: string
   piece: number
 }
 
-/** With `isProbe` the reply has no pieces and no tail. */
+/** The input of the query `yjs.read`. With `isProbe`, the reply has none of the document's content. */
 export interface ReadRequest extends Partial<Cursor> {
   isProbe?: true
 }
 
-/** What a page must know of the app's rules. */
+/** The document's settings that a page needs. Each reply of `yjs.read` includes them. */
 export interface Terms {
   minSchemaVersion: number
   keepsDeleted: boolean
-  /** Planned work is due, and its alarm may be lost. Any write sets that again. */
+  /**
+   * Asks the page to send a write. Scheduled work is overdue, so its alarm may have been lost, and a write sets the
+   * alarm again.
+   */
   wantsWrite?: true
 }
 
-/** A part of a document. Only the last part has `tail`, the updates after the last blob. */
+/**
+ * One reply of `yjs.read`, with a part of the document. Only the last part has `tail`, the updates after the last blob.
+ */
 export interface Part extends Terms {
   pieces: (Cursor & { isLast: boolean; data: string })[]
   tail?: string[]
 }
 
-/** An update of up to `pieceBytes`. A page whose schema has the version 0 sends only the update. */
+/**
+ * The input of the call `yjs.write`: an update of up to `pieceBytes`, as base64. A plain string means schema version 0.
+ */
 export type Write = string | { update: string; schemaVersion: number }
 
-/** A piece of an update of `bytes`. The first has no `id`, and the others have that of its reply. */
+/**
+ * The input of the call `yjs.upload`: one piece of an update whose total size is `bytes`. The first piece has no `id`.
+ * Later pieces have the `id` from the reply to the first.
+ */
 export interface UploadPiece {
   id?: string
   bytes: number
@@ -43,7 +56,7 @@ export interface UploadPiece {
   schemaVersion?: number
 }
 
-/** With `later` the call has stored nothing, and must be repeated. */
+/** The reply to a write or an upload. `later` means that the update was not stored, and must be sent again. */
 export interface Receipt {
   id?: string
   later?: true
@@ -63,7 +76,7 @@ export function toBase64(bytes: Uint8Array): string {
   return btoa(text)
 }
 
-/** The result has a buffer of its own, so a decoder that reads beyond its end finds no other data. */
+/** Decodes base64 into a new buffer, so that a Yjs decoder that reads past the end cannot see unrelated data. */
 export function fromBase64(text: string): Uint8Array {
   const binary = atob(text),
     bytes = new Uint8Array(binary.length)

@@ -26,14 +26,17 @@ export interface ProviderEvents {
   readOnly(readOnly: boolean): void
   /** The property `outdated` has become true. Ask the user to reload. */
   outdated(): void
-  /** Usually a BatonError. The provider tries again, unless it is `disconnected` or `readOnly` now. */
+  /** Reports an error, usually a BatonError. The provider retries, unless it is now `disconnected` or `readOnly`. */
   error(error: Error & { code?: string; appCode?: string | undefined }): void
 }
 
 export interface ProviderOptions {
-  /** The default is a new one, which `destroy` destroys. */
+  /** The Awareness to use. By default the provider creates one, and destroys it in `destroy`. */
   awareness?: Awareness
-  /** With true, the provider opens a session with a chosen id if there is none, also one that was deleted. It never does after an end. */
+  /**
+   * If true, the provider creates the session if its id does not exist, even if it was deleted earlier. A provider that
+   * has seen its session or its access end does not create the session again.
+   */
   open?: boolean
   /** With false, the provider waits for `connect()`. */
   connect?: boolean
@@ -41,19 +44,24 @@ export interface ProviderOptions {
   schemaVersion?: number
 }
 
-/** The session, or the page's access to it, has ended. */
+/** Matches the error codes that mean that the session, or the page's access to it, has ended. */
 const finalCodes =
   /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|logged_out|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
 
-/** A provider without a place looks for changes so often at most, and asks in each tenth round whether the user may write. */
+/**
+ * A provider without a slot on the WebSocket waits `pollMs` between polls. Every `probeRounds` polls, it also checks
+ * whether the user may write.
+ */
 const pollMs = 1000,
   probeRounds = 10
-/** After a node has refused a place, the provider polls for so long. */
+/** How long the provider polls over HTTP after a node has refused it a slot on the WebSocket. */
 const noPlaceMs = 60_000
 
 const emptyUpdate = new Uint8Array(2)
 
-/** Keeps a Y.Doc equal to the document of a session whose type comes from `defineYDoc`. `T` is `typeof` that type. */
+/**
+ * Keeps a Y.Doc in sync with the document of a session. `T` is `typeof` the session type that `defineYDoc` returned.
+ */
 export class BatonProvider<T extends AnyType = AnyType> {
   readonly awareness: Awareness
   readonly #newSession: (open: boolean) => Session<any>
@@ -67,26 +75,38 @@ export class BatonProvider<T extends AnyType = AnyType> {
   readonly #listeners = new Map<string, Set<(value: any) => void>>()
   readonly #reported = { status: 'disconnected' as Status, synced: false, saved: true, readOnly: false }
   #session: Session<Protocol>
-  /** Exists from `connect` to `disconnect`. */
+  /** Created by `connect`, and aborted by `disconnect`. Undefined while the provider is disconnected. */
   #connection: AbortController | undefined
   /** Aborts the present attempt to follow the document. */
   #following: AbortController | undefined
-  /** What the page has read. Without it, the page reads the whole document, and finds out what that lacks. */
+  /**
+   * How far the page has read the stored document and its pushes. If undefined, the next sync reads the whole document,
+   * and works out which local changes the session lacks.
+   */
   #position: { cursor: Cursor | undefined; lastPush: string } | undefined
   #delivered = new Delivered()
-  /** The running transaction has only what the session has delivered. */
+  /** True while the running Yjs transaction applies only updates from the session, which need not be sent back. */
   #isPureDelivery = false
-  /** The document has other edits than the session under the same ids, and so can never be saved. */
+  /**
+   * The error, once the page and the session turn out to have different edits under the same ids. The document can then
+   * never be saved.
+   */
   #collision: unknown
   #isSynced = false
-  /** `socket` while the page has a place on the WebSocket, and `http` while it polls. */
+  /** How changes arrive: `socket` while the provider uses the WebSocket, and `http` while it polls. */
   #route: 'socket' | 'http' | undefined
   #isDestroyed = false
-  /** The document is a subdocument that was unloaded. The provider stays until it is saved. */
+  /**
+   * True if the document is a subdocument that was unloaded with unsaved changes. The provider destroys itself once
+   * they are saved.
+   */
   #isUnloaded = false
   #hasUntriedEdit = false
   #presence: string | undefined
-  /** Why the user may not write; why this page may not; and why the session's handle is of no more use. */
+  /**
+   * The errors that prevent writing. `#denial`: the user lacks the permission. `#outdated`: the page's schema is too
+   * old. `#end`: the session, the access or the provider has ended.
+   */
   #denial: unknown
   #outdated: unknown
   #end: unknown
@@ -136,12 +156,15 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (connect) this.connect()
   }
 
-  // Vue wraps untagged objects in proxies, which have no private fields.
+  // The tag keeps Vue from wrapping the provider in a proxy, through which private fields cannot be read.
   get [Symbol.toStringTag](): string {
     return 'BatonProvider'
   }
 
-  /** The handle for the application's own calls. Leave its `onerror` and its presence to the provider. */
+  /**
+   * The session's handle, for the application's own calls. Do not set its `onerror` or its presence: the provider uses
+   * both.
+   */
   get session(): Session<T> {
     return this.#session as Session<any>
   }
@@ -154,22 +177,28 @@ export class BatonProvider<T extends AnyType = AnyType> {
         : 'connecting'
   }
 
-  /** The page has loaded the document, and follows its changes. */
+  /** Whether the page has loaded the document, and is receiving its changes. */
   get synced(): boolean {
     return this.#isSynced
   }
 
-  /** All changes of the page's document are committed, and those of its subdocuments. */
+  /** Whether all local changes to the document and its subdocuments are committed. */
   get saved(): boolean {
     return !this.#collision && this.#outbox.isEmpty && this.#subdocs.areSaved
   }
 
-  /** The page has only the permission `listen`, or is `outdated`. It is known once `synced` is true. */
+  /**
+   * Whether the page may not write, because it has only the permission `listen` or is `outdated`. Valid once `synced`
+   * is true.
+   */
   get readOnly(): boolean {
     return (this.#outdated ?? this.#denial) !== undefined
   }
 
-  /** The page's `schemaVersion` is lower than the document allows. The page follows the document, but writes no more. */
+  /**
+   * Whether the page's `schemaVersion` is lower than the document allows. The page then still receives changes, but
+   * cannot write.
+   */
   get outdated(): boolean {
     return this.#outdated !== undefined
   }
@@ -206,13 +235,17 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.on(name, first)
   }
 
-  /** Connects. After the end of the session or the access it uses a new handle, which opens nothing. */
+  /**
+   * Connects to the session. If the session or the access has ended before, the provider takes a new handle, but does
+   * not create the session.
+   */
   connect(): void {
     if (this.#isDestroyed) throw new TypeError('the provider was destroyed: create another')
     if (this.#connection) return
     if (this.#end) [this.#session, this.#position] = [this.#newSession(false), undefined]
     this.#end = this.#denial = undefined
-    if (this.#places.hasFree) this.#session.onPresence(() => {})() // throws unless the handle is a page's
+    // Fail early: `onPresence` throws if the client is a back end's, and not a page's.
+    if (this.#places.hasFree) this.#session.onPresence(() => {})()
     this.#session.onerror = error => this.#onFailedPresence(error)
     this.#connection = new AbortController()
     this.#connection.signal.addEventListener(
@@ -235,7 +268,10 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#report()
   }
 
-  /** Ends the provider for good. Unsaved changes get one last attempt; to be sure of them, await `whenSaved` first. */
+  /**
+   * Shuts the provider down permanently. It tries once more to send unsaved changes. To be sure that they are saved,
+   * await `whenSaved` first.
+   */
   readonly destroy = (): void => {
     if (this.#isDestroyed) return
     this.#isDestroyed = true
@@ -244,7 +280,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#subdocs.destroy()
     this.#outbox.failWaiters((this.#end = new Error('the provider was destroyed before the changes were saved')))
     this.doc.off('update', this.#onUpdate)
-    this.doc.once('update', this.#onUpdate) // a later edit is not saved
+    // An edit after `destroy` is not sent, so it must still make `saved` false.
+    this.doc.once('update', this.#onUpdate)
     this.doc.off('afterTransaction', this.#afterTransaction)
     this.doc.off('destroy', this.#onDestroyedDoc)
     this.awareness.off('update', this.#showPresence)
@@ -283,13 +320,16 @@ export class BatonProvider<T extends AnyType = AnyType> {
     }
   }
 
-  /** Loads the document and applies its changes, until the signal aborts or the route must change. */
+  /**
+   * Loads the document and applies incoming changes, until the signal aborts or the provider must reconnect, as when it
+   * can stop polling.
+   */
   async #follow(signal: AbortSignal): Promise<void> {
     const release = this.#places.take()
     if (!release) return this.#poll(signal, 0)
     let leave
     try {
-      // A viewer stays a candidate, and becomes a member when the user's permission rises.
+      // This join stays pending for a read-only user, who then becomes a member as soon as the permission allows it.
       leave = await this.#session.join({ signal, wait: false })
       if (await this.#attach(signal)) return await this.#listen(signal)
     } finally {
@@ -299,16 +339,21 @@ export class BatonProvider<T extends AnyType = AnyType> {
     await this.#poll(signal, noPlaceMs)
   }
 
-  /** Makes the page a member, which keeps the document in the app's memory. It reports whether the WebSocket has a place. */
+  /**
+   * Joins the session as a member, which keeps the document in the app's memory. Resolves to false if the WebSocket has
+   * no room for the session.
+   */
   async #attach(signal: AbortSignal): Promise<boolean> {
     let denial
     try {
       const leave = await this.#session.join({ signal })
-      void leave() // the caller's join goes on
+      // The page stays a member through the join in `#follow`.
+      void leave()
     } catch (error) {
       if (['connection_full', 'quota_exceeded'].includes(codeOf(error))) return false
+      // `too_many` means that the session has no room for another member. Calls then go over HTTP.
       if (codeOf(error) === 'permission_denied') denial = error
-      else if (codeOf(error) !== 'too_many') throw error // without a place in the session, calls go over HTTP
+      else if (codeOf(error) !== 'too_many') throw error
     }
     signal.throwIfAborted()
     this.#route = 'socket'
@@ -344,8 +389,9 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Follows the document without a place, for `minMs` and then until a place is free. An event stream for each document would use up
-   * the six connections that a browser has for a host over HTTP/1.1, and block all other requests.
+   * Polls for changes over HTTP, for at least `minMs` and until a slot on the WebSocket is free. An event stream for
+   * each document would use up the six connections that a browser has to a host over HTTP/1.1, and block all other
+   * requests.
    */
   async #poll(signal: AbortSignal, minMs: number): Promise<void> {
     const until = Date.now() + minMs
@@ -367,7 +413,10 @@ export class BatonProvider<T extends AnyType = AnyType> {
     }
   }
 
-  /** Finds out by an empty write whether the user may write. Like a join, that opens the session if it may. */
+  /**
+   * Sends an empty update to learn whether the user may write. Like a join, this creates the session if the option
+   * `open` is set.
+   */
   async #probePermission(signal: AbortSignal): Promise<void> {
     try {
       await this.#send(emptyUpdate, signal)
@@ -401,11 +450,15 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (!this.#position) this.#delivered = new Delivered()
     this.#receive(updates)
     if (mustReconcile) this.#outbox.reconcile(this.#delivered)
-    if (wantsWrite && !this.#position && !this.readOnly) this.#transfer.send(emptyUpdate, signal).catch(() => {}) // the next write does as well
+    // The empty write makes the session set its alarms again. If it fails, the next write has the same effect.
+    if (wantsWrite && !this.#position && !this.readOnly) this.#transfer.send(emptyUpdate, signal).catch(() => {})
     return Object.assign((this.#position ??= { cursor, lastPush }), { cursor })
   }
 
-  /** Applies updates of the session. Yjs applies with them what it has held back for lack of them, which may come from elsewhere. */
+  /**
+   * Applies updates from the session to the document. Yjs then also applies pending updates that depended on them, and
+   * those may come from another source.
+   */
   #receive(updates: readonly Uint8Array[]): void {
     const { doc } = this
     for (const update of updates) {
@@ -442,7 +495,10 @@ export class BatonProvider<T extends AnyType = AnyType> {
     )
   }
 
-  /** This is for good, because the editor may have deleted from the page's document what it did not know. */
+  /**
+   * Marks the page as outdated, so that it stops writing. This is permanent, because the editor may have deleted
+   * content that its schema does not know.
+   */
   #outdate(error: unknown): void {
     if (this.#outdated) return
     this.#outbox.failWaiters((this.#outdated = error))
@@ -463,7 +519,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#sender.start()
   }
 
-  /** The stored document may lack what the page has seen in it. */
+  /** Restarts the sync from the beginning, because the stored document may have lost changes, as after a restore. */
   #startOver(): void {
     this.#position = undefined
     this.#isSynced = false
@@ -487,14 +543,19 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   readonly #afterTransaction = (transaction: Y.Transaction): void => {
-    // Yjs deletes redundant marks after a remote change. On a page that cannot write, that would be an edit that is never saved.
+    // After a remote change, Yjs deletes redundant formatting marks. On a read-only page, that edit could never be
+    // saved.
     if (this.readOnly) transaction._needFormattingCleanup = false
     if (this.#isSynced || transaction.origin === this || !this.#outbox.isEmpty || !holdsBack(this.doc)) return
-    this.#outbox.add(emptyUpdate) // it stands for the update that the next sync may release
+    // Yjs has a pending update that the next sync may apply. Until then, this placeholder keeps `saved` false.
+    this.#outbox.add(emptyUpdate)
     this.#report()
   }
 
-  /** A viewer's edit is tried once, since the permission may have risen unnoticed. */
+  /**
+   * Returns the abort signal for sending the outbox, or undefined if the page must not send now. Each edit of a
+   * read-only user is tried once, because the user may have gained the permission to write.
+   */
   #permitSending(): AbortSignal | undefined {
     if (!this.#isSynced || this.#outdated || (this.#denial && !this.#hasUntriedEdit)) return undefined
     this.#hasUntriedEdit = false
@@ -522,15 +583,19 @@ export class BatonProvider<T extends AnyType = AnyType> {
       const state = this.awareness.getLocalState(),
         text = state ? JSON.stringify({ clientID: this.awareness.clientID, state }) : undefined
       if (text === this.#presence) return
-      this.#session.setPresence(text && JSON.parse(text)) // bindings put instances of classes into the state
+      // Pass plain JSON, because editor bindings put class instances into the awareness state.
+      this.#session.setPresence(text && JSON.parse(text))
       this.#presence = text
     } catch (error) {
-      // It must not reach the editor that has moved its cursor.
+      // Do not throw into the editor's code that changed the awareness state.
       this.#onFailedPresence(error)
     }
   }
 
-  /** The end of the access is reported when the pushes end. */
+  /**
+   * Emits an error of a presence update, except for lack of room or the end of the access. The loop that reads pushes
+   * reports the latter.
+   */
   #onFailedPresence(error: unknown): void {
     if (!finalCodes.test(codeOf(error)) && !['too_many', 'connection_full'].includes(codeOf(error)))
       this.#emit('error', error)
@@ -543,7 +608,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (reported.saved !== this.saved) {
       this.#emit('saved', (reported.saved = this.saved))
       this.#subdocs.tellParent()
-      if (this.#isUnloaded && this.saved) queueMicrotask(this.destroy) // after the listeners
+      // Destroy the provider only after the listeners of `saved`, which also run in a microtask.
+      if (this.#isUnloaded && this.saved) queueMicrotask(this.destroy)
     }
     if (this.synced && reported.readOnly !== this.readOnly) this.#emit('readOnly', (reported.readOnly = this.readOnly))
     if (reported.synced === this.synced) return
@@ -567,5 +633,5 @@ export class BatonProvider<T extends AnyType = AnyType> {
 /** Reports whether Yjs has updates that it cannot apply yet, because it lacks those that they build on. */
 const holdsBack = ({ store }: Y.Doc) => store.pendingStructs !== null || store.pendingDs !== null
 
-/** Returns the part of a position in the pushes that changes when the session is restored. */
+/** Returns a push id without its sequence number. The remainder changes when the session is restored. */
 const lifeOf = (position: string) => position.replace(/^\d+/, '')

@@ -8,15 +8,15 @@ import { bytesOf, type DocView, keyOf, pieceCount, readTail } from './storage.js
 
 type Content = Omit<Part, keyof Terms>
 
-/** A reply has room for so much of the blobs, and for the tail. */
+/** How many bytes of blobs one reply carries at most. The reply also has room for the recent updates (the tail). */
 const partBytes = 512 << 10
-/** An update without structs and deletions has two counts of 0. */
+/** The size of an empty Yjs update: one zero byte for the structs, and one for the deletions. */
 const emptyUpdateBytes = 2
 
-/** All types of documents share its bounds. */
+/** One cache for all document types, so that its memory limits apply to the whole process. */
 const snapshots = new Snapshots()
 
-/** The function of protocol.ts also runs in pages, and is much slower. */
+/** Encodes with Node's Buffer. The `toBase64` of protocol.ts must also run in browsers, and is much slower. */
 const toBase64 = (bytes: Uint8Array) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64')
 
 export async function read(view: DocView, request: ReadRequest | undefined, rules: Rules): Promise<Part> {
@@ -28,7 +28,10 @@ export async function read(view: DocView, request: ReadRequest | undefined, rule
   return { ...terms, ...(hasDueWork(state) && { wantsWrite: true }), ...(part ?? (await readPart(view, request))) }
 }
 
-/** Returns a small document as a compaction would store it now. No blob has the id, so the reader's next read begins anew. */
+/**
+ * Returns the whole document without its deleted content, or undefined if that is too large for one reply. The blob id
+ * in the reply is not a stored one, so the reader's next read starts from the beginning.
+ */
 async function readWithoutDeleted(view: DocView): Promise<Content | undefined> {
   const update = await snapshots.read(view)
   if (update.length <= emptyUpdateBytes) return { pieces: [], tail: [] }

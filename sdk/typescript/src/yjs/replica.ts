@@ -4,12 +4,15 @@ import type { Rules } from './rules.js'
 import { deletedBytes, splitBytes } from './size.js'
 import { Values } from './values.js'
 
-/** Measuring a document takes as long as encoding it. */
+/** The minimum interval between exact measurements of a document's size, each of which encodes the whole document. */
 const measureEveryMs = 1000
 
-/** What has happened to a document. */
+/** A change that was applied to a document. */
 export interface Change {
-  /** As Yjs encodes it: without what the document had already, and without content that the change has deleted again. */
+  /**
+   * The change as a Yjs update. It omits what the document already had, and content that the change both inserted and
+   * deleted.
+   */
   update: Uint8Array
   deletes: boolean
   /** An estimate of the bytes by which the encoded document has grown. It may be negative. */
@@ -17,18 +20,22 @@ export interface Change {
 }
 
 /**
- * A document's memory. It has only what is stored, or what the running handler stores: a later update that built on anything else
- * could never be placed. So the replica also keeps the stored updates, and builds the document again to take a change back.
+ * The app's in-memory copy of a document. It must contain only what is stored, or what the running handler is storing:
+ * an update that built on anything else could never be applied elsewhere. So the replica also keeps the stored updates,
+ * and rolls a change back by rebuilding the document from them.
  */
 export class Replica {
-  /** The size of the encoded document when it was measured, plus the estimated growth since. */
+  /** The size of the encoded document in bytes: the last measurement, plus the estimated growth since. */
   size: number
   measuredAt = -Infinity
-  /** The alarm of `onChange` is set. */
+  /** Whether the alarm that runs `onChange` is already set. */
   isChangeAnnounced = false
-  /** The alarms of the work in the state are set. */
+  /** Whether `resumePlans` has set the alarms for the scheduled work since this replica was built. */
   hasResumedPlans = false
-  /** The content of a compaction's blob. It is a cache by id, so a run may set it without changing the memory. */
+  /**
+   * The encoded document that the running compaction writes to the blob `id`. It is only a cache, so a handler may set
+   * it through `peekMemory`.
+   */
   snapshot: { id: string; bytes: Uint8Array; upload?: Uint8Array } | undefined
   readonly #values = new Values()
   #doc: Y.Doc
@@ -54,7 +61,7 @@ export class Replica {
     this.resetValues()
   }
 
-  /** Takes back what handlers have done in place to the plain values that they have read. */
+  /** Discards the changes that handlers have made in place to objects and arrays that they read from the document. */
   resetValues(): void {
     this.#values.reset()
   }
@@ -69,14 +76,15 @@ export class Replica {
     return bytes
   }
 
-  /** Makes `size` exact, unless that was done just now. */
+  /** Makes `size` exact, unless the last measurement is more recent than `measureEveryMs`. */
   measure(): void {
     if (!this.#isMeasured && Date.now() - this.measuredAt >= measureEveryMs) this.encode()
   }
 
   /**
-   * Runs `work`, and returns its change. If it throws, the caller must call `rollBack`, or have the memory dropped. With
-   * `sharesValues`, the application may keep the values that `work` inserts.
+   * Runs `work` on the document, and returns the resulting change, if any. If `work` throws, the caller must call
+   * `rollBack` or let the replica be dropped. Set `sharesValues` if the application may keep references to the inserted
+   * values, so that they are copied.
    */
   change(work: (doc: Y.Doc) => void, { sharesValues = false } = {}): Change | undefined {
     const doc = this.#doc,
@@ -104,7 +112,7 @@ export class Replica {
     return { update, deletes, growth: growth + update.length }
   }
 
-  /** Counts a change that is stored. */
+  /** Adds the growth of a stored change to `size`. */
   grow({ growth }: Change): void {
     this.size = Math.max(this.size + growth, 0)
     this.#isMeasured = false
@@ -131,9 +139,10 @@ export class Replica {
 /** Returns a document that has the given updates, and nothing else. */
 export function buildDoc(blobs: readonly Uint8Array[], tail: readonly Uint8Array[], keepsDeleted: boolean): Y.Doc {
   const doc = new Y.Doc({ gc: !keepsDeleted })
+  // Keep Yjs from deleting redundant formatting marks, which would be an unstored change. Pages do that cleanup.
   doc.on('afterTransaction', transaction => {
     transaction._needFormattingCleanup = false
-  }) // Yjs would delete marks; pages do that
+  })
   for (const update of blobs) Y.applyUpdate(doc, update)
   applyAll(doc, tail)
   return doc

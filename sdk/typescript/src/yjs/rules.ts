@@ -1,5 +1,6 @@
-// The options of a type of documents. Two of them also leave a mark in each document that is changed under them, so that an older
-// version of the app, during a deploy or after a rollback, cannot destroy what the newer version has stored.
+// The options of a document type. `gc` and `minSchemaVersion` are also recorded in the state of each document that
+// changes, so that an older version of the app, during a deploy or after a rollback, cannot destroy what the newer
+// version has stored.
 import { AppError } from '../index.js'
 import { topic } from './protocol.js'
 import type { DocTx } from './storage.js'
@@ -11,7 +12,10 @@ export interface Rules {
   onChange: ((tx: DocTx) => unknown) | undefined
 }
 
-/** `yKeepsDeleted` is stored only as true. Its default is that of the type, from which `readYDoc` learns the option. */
+/**
+ * The state fields that record the options `gc` and `minSchemaVersion`. `yKeepsDeleted` is stored only if true. Each
+ * document type sets its own default for that field, which is how `readYDoc` learns the option.
+ */
 export const marks = { yKeepsDeleted: false as boolean | undefined, yMinSchema: 0 }
 
 export const keepsDeleted = ({ gc }: Rules, state: typeof marks): boolean =>
@@ -31,17 +35,21 @@ export function checkSchema(tx: DocTx, rules: Rules, version: unknown = 0): void
     )
 }
 
-/** Runs before each handler under `gc: false`. Any of them may save a version, also of a document that does not change. */
+/**
+ * Records that the document keeps deleted content. With `gc: false` this runs before every handler, because any handler
+ * may save a version, even without changing the document.
+ */
 export function markVersions(tx: DocTx): void {
   tx.state.yKeepsDeleted = true
 }
 
-/** Is called before a change is pushed. */
+/** Records the options `gc` and `minSchemaVersion` in the document's state. Call it before a change is pushed. */
 export function leaveMarks(tx: DocTx): void {
   const { rules, keepsDeleted } = tx.peekMemory(),
     { state } = tx
   state.yKeepsDeleted = keepsDeleted || undefined
   if (state.yMinSchema >= rules.minSchemaVersion) return
   state.yMinSchema = rules.minSchemaVersion
-  tx.push(topic, null) // pages read, and learn the version
+  // A null push makes pages read the document, and the reply tells them the new minimum version.
+  tx.push(topic, null)
 }

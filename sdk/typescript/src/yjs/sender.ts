@@ -2,15 +2,18 @@ import { appCodeOf } from './errors.js'
 import type { Outbox } from './outbox.js'
 import { backoffMs, pause } from './pause.js'
 
-/** The app refuses an update for what is in it. */
+/** The error codes with which the app refuses an update because of its content. */
 const refusalCodes = ['document_full', 'invalid_update', 'update_too_slow']
 
-/** Each attempt writes a large update to the log. So a refused update is sent again at this rate, or faster after the user's deletions. */
+/**
+ * These rates throttle the retries of a refused update, because each attempt writes a large update to the log. The
+ * faster rate applies after the user has deleted something.
+ */
 const retryBytesPerMs = 128,
   hurriedBytesPerMs = 2048
 
 export interface SenderOwner {
-  /** Returns the signal for an attempt, or undefined if the page must not send now. */
+  /** Returns the abort signal for one attempt to send, or undefined if the page must not send now. */
   permit(): AbortSignal | undefined
   /** Resolves to whether the update is saved. */
   send(update: Uint8Array, signal: AbortSignal): Promise<boolean>
@@ -18,7 +21,10 @@ export interface SenderOwner {
   failed(error: unknown): void
 }
 
-/** Empties an outbox, by one update at a time. What is typed meanwhile shares the next. */
+/**
+ * Sends the changes in an outbox, one update at a time. Edits made while an update is in flight are merged into the
+ * next.
+ */
 export class Sender {
   #isRunning = false
   #hurry = new AbortController()
@@ -32,7 +38,7 @@ export class Sender {
     if (!this.#isRunning) void this.#run()
   }
 
-  /** Shortens the wait after the present attempt, because its obstacle may be gone. */
+  /** Shortens the delay before the next retry. Call it when the cause of the failure may be gone. */
   hurry(): void {
     this.#hurry.abort()
   }
@@ -63,7 +69,10 @@ export class Sender {
     this.#isRunning = false
   }
 
-  /** Waits until a refused update is worth another attempt. What the user has deleted or undone is no longer a part of it. */
+  /**
+   * Waits before the retry of a refused update, and re-encodes the update without what the user has deleted or undone
+   * meanwhile.
+   */
   async #recover(appCode: string, refusedBytes: number, minMs: number, signal: AbortSignal): Promise<void> {
     const condense = () => {
       this.outbox.condense(true)

@@ -2,10 +2,13 @@
 import * as Y from 'yjs'
 import type { DeleteSet, Struct } from './encoding.js'
 
-/** What it costs to cut an item in two. */
+/** The estimated growth of the encoded document when Yjs splits an item in two. */
 export const splitBytes = 16
 
-/** Returns the size of what the document lacks of some structs, and whether that has content. Otherwise it only marks deleted ranges. */
+/**
+ * Measures the parts of `structs` that `doc` does not have yet. `hasContent` is false if those parts are only
+ * tombstones.
+ */
 export function measureNew(doc: Y.Doc, structs: readonly Struct[]): { bytes: number; hasContent: boolean } {
   const encoder = new Y.UpdateEncoderV1()
   let hasContent = false
@@ -21,7 +24,10 @@ export function measureNew(doc: Y.Doc, structs: readonly Struct[]): { bytes: num
 export const holdsContent = (struct: Y.AbstractStruct): struct is Y.Item =>
   struct instanceof Y.Item && !(struct.content instanceof Y.ContentDeleted)
 
-/** Returns the bytes that the garbage collection frees after the deletions `ds`, which are sorted and merged. It counts up to the clocks in `until`. */
+/**
+ * Returns how many bytes garbage collection frees after the deletions `ds`, which must be sorted and merged. With
+ * `until`, only structs below each client's clock in that map count.
+ */
 export function deletedBytes(doc: Y.Doc, ds: DeleteSet, until?: ReadonlyMap<number, number>): number {
   if (!doc.gc || ds.clients.size === 0) return 0
   const encoder = new Y.UpdateEncoderV1()
@@ -36,8 +42,8 @@ export function deletedBytes(doc: Y.Doc, ds: DeleteSet, until?: ReadonlyMap<numb
         const parent = (struct.parent as Y.AbstractType<unknown>)._item
         const from = Math.max(clock - struct.id.clock, 0),
           to = Math.min(end - struct.id.clock, struct.length)
-        if (parent && to - from === struct.length && Y.isDeleted(ds, parent.id))
-          struct.write(encoder, 0) // nothing stays of it
+        // If the parent is deleted too, the whole struct is freed, and not only its content.
+        if (parent && to - from === struct.length && Y.isDeleted(ds, parent.id)) struct.write(encoder, 0)
         else if (holdsContent(struct)) slice(struct.content, from, to).write(encoder, 0)
       }
     }

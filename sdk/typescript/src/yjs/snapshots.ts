@@ -1,35 +1,41 @@
-// Small documents without their deleted content, as readers get them until the next compaction. Building one costs far more than
-// sending it, so the app keeps the latest.
+// Caches small documents encoded without their deleted content. Readers get this form until a compaction erases that
+// content, and building it costs far more than sending it.
 import { createHash } from 'node:crypto'
 import * as Y from 'yjs'
 import { applyAll, buildDoc } from './replica.js'
 import { type DocView, readStored, readTail } from './storage.js'
 
-/** Bounds on the memory of all updates, and on that of the documents which are kept with the latest of them. */
+/**
+ * The cache's memory limits: for all encoded documents, and for the Y.Docs that the most recently used entries also
+ * keep.
+ */
 const updatesBytesMax = 16 << 20
 const docsBytesMax = 64 << 20
 
-/** Estimates of memory: beside the update of a snapshot, and of a document for each of its structs and each byte of its update. */
+/**
+ * Estimates of memory use: the fixed cost of a snapshot, and the cost of a Y.Doc for each struct and for each encoded
+ * byte.
+ */
 const snapshotOverheadBytes = 4 << 10
 const structBytes = 300
 const docBytesPerByte = 32
 
 interface Snapshot {
-  /** The snapshot has the blobs and the first `tailLength` updates of the tail, which `source` identifies. */
+  /** A hash of what the snapshot was built from: the blobs, and the first `tailLength` updates of the tail. */
   source: string
   tailLength: number
   update: Uint8Array
-  /** Takes the updates that follow, so that an edit causes no new build. */
+  /** The decoded document, unless evicted. Later updates are applied to it, so that an edit needs no full rebuild. */
   doc: Y.Doc | undefined
   docBytes: number
 }
 
-/** Holds a snapshot for each of the sessions that were read last. */
+/** An LRU cache of encoded documents, with one snapshot for each session. */
 export class Snapshots {
-  /** The least recently used is the first. */
+  /** The snapshots by session id, least recently used first. */
   readonly #bySession = new Map<string, Snapshot>()
 
-  /** Resolves to the document of a query as one update. */
+  /** Resolves to the session's document as one update, without deleted content. */
   async read(view: DocView): Promise<Uint8Array> {
     const tail = await readTail(view)
     const known = this.#advance(view, tail)
@@ -39,7 +45,10 @@ export class Snapshots {
     return this.#advance(view, tail) ?? this.#store(view, tail, buildDoc(blobs, tail, false))
   }
 
-  /** Returns the update if the session's snapshot has it, or leads to it. */
+  /**
+   * Returns the encoded document from the cache, after applying any new updates in `tail`. Returns undefined if the
+   * document must be rebuilt.
+   */
   #advance(view: DocView, tail: Uint8Array[]): Uint8Array | undefined {
     const snapshot = this.#bySession.get(view.session)
     if (
@@ -81,7 +90,10 @@ export class Snapshots {
   }
 }
 
-/** Identifies the content of a document, also across restores and sessions with one id: the id of a blob is random. */
+/**
+ * Returns a hash that identifies a document's stored content. Blob ids are random, so this also holds after a restore
+ * or the reuse of a session id.
+ */
 function sourceOf(view: DocView, tail: Uint8Array[]): string {
   const hash = createHash('sha256').update(
     JSON.stringify([view.state.yBlobs.map(blob => blob.id), tail.map(update => update.length)]),

@@ -1,8 +1,9 @@
-// How a session stores a document: as a series of blobs, and then a tail of small updates.
+// A session stores a document as a series of blobs, followed by a list of small updates, the tail.
 //
-// A key press only appends to the tail. A full tail is folded into a blob, and many blobs are compacted into one. A blob is
-// one update, in pieces. It never changes and has a random id, so a reader's cursor is right or unknown, also after a restore.
-// It is a part of the document from the commit that lists it in `yBlobs`.
+// A key press only appends to the tail. A full tail is merged (folded) into a blob, and many blobs are compacted into
+// one. A blob is one update, stored in pieces. It never changes and has a random id, so a reader's cursor never points
+// to the wrong data, even after a restore. A blob becomes part of the document with the commit that lists it in
+// `yBlobs`.
 import { randomBytes } from 'node:crypto'
 import * as Y from 'yjs'
 import { list, map, type Tx, type View } from '../index.js'
@@ -10,17 +11,26 @@ import { join, pieceBytes, toBase64, topic } from './protocol.js'
 import { lengthOf, type Replica } from './replica.js'
 import { marks } from './rules.js'
 
-/** A run reads 16 MiB. It may have to read all blobs and the tail, and then still sweep. */
+/**
+ * The limit on a document's stored bytes. A handler may read 16 MiB, and may have to load the whole document and then
+ * run `sweep`.
+ */
 export const storedBytesMax = 14.5 * 2 ** 20
-/** A compaction begins here at the latest, so that a handler's largest edit still has room. */
+/** The stored size at which a compaction starts at the latest, so that a handler's largest edit still fits. */
 const compactAtBytes = 12 << 20
 const sweepBytes = 1 << 20
 
-/** The tail stays below both, so it is one page, and fits into a reply beside two pieces. */
+/**
+ * The limits of the tail, the list of recent updates. Below them, one read returns the whole tail, and it fits into a
+ * reply beside two pieces.
+ */
 const tailItemsMax = 1000,
   tailBytesMax = 128 << 10
 
-/** A larger update would displace too much of the push history. */
+/**
+ * The largest update that is sent in a push. A larger one would displace too much of the push history, so pages read it
+ * instead.
+ */
 const pushBytesMax = 32 << 10
 
 export interface Blob {
@@ -33,7 +43,10 @@ export interface Draft extends Blob {
   written: number
 }
 
-/** `expiresAt` is in Unix milliseconds. */
+/**
+ * A blob that a client is uploading. It is discarded unless the next piece arrives by `expiresAt`, in Unix
+ * milliseconds.
+ */
 export interface Upload extends Draft {
   member: string
   tab: string
@@ -43,11 +56,16 @@ export interface Upload extends Draft {
 export const state = {
   yBlobs: [] as Blob[],
   yUploads: [] as Upload[],
-  /** The blob that is to take the place of the first `replaces` blobs. */
+  /**
+   * The blob that the running compaction is writing, or null. It will replace the first `replaces` entries of `yBlobs`.
+   */
   yCompaction: null as (Draft & { replaces: number; attempt: number }) | null,
   /** The blobs whose pieces are yet to be deleted. */
   yGarbage: [] as Blob[],
-  /** When a compaction removes deleted content, in Unix milliseconds. It is 0 if there is none, and null if that is unknown. */
+  /**
+   * When a compaction is due to erase deleted content, in Unix milliseconds. 0 means that there is nothing to erase,
+   * and null that this is unknown.
+   */
   yEraseAt: null as number | null,
   /** When `onChange` is due, in Unix milliseconds, or 0. */
   yChangeAt: 0,
@@ -70,14 +88,17 @@ export const storedBytes = (tx: DocTx): number => bytesOf(tx.state.yBlobs) + len
 export const pieceCount = (bytes: number): number => Math.ceil(bytes / pieceBytes)
 export const keyOf = (id: string, piece: number): string => `${id}/${piece}`
 
-/** Adds bytes to a draft. Only its last bytes may be less than whole pieces. */
+/**
+ * Appends `bytes` to a blob that is being written. Except in the last call, the length must be a multiple of
+ * `pieceBytes`.
+ */
 export function writePieces(tx: DocTx, draft: Draft, bytes: Uint8Array): void {
   for (let at = 0; at < bytes.length; at += pieceBytes)
     tx.yPieces.set(keyOf(draft.id, (draft.written + at) / pieceBytes), bytes.subarray(at, at + pieceBytes))
   draft.written += bytes.length
 }
 
-/** Resolves to undefined if the blob has been swept. */
+/** Reads and joins the pieces of a blob. Resolves to undefined if any of them has been deleted. */
 export async function readBlob(items: Items, { id, bytes }: Blob): Promise<Uint8Array | undefined> {
   const pieces = []
   for (let i = 0; i < pieceCount(bytes); i++) {
@@ -92,7 +113,10 @@ export async function readTail(items: Items): Promise<Uint8Array[]> {
   return (await items.yTail.read()).items.map(item => item.value)
 }
 
-/** Resolves to the state that a view, a transaction or a task's context has. That of `migrate` lacks the defaults. */
+/**
+ * Reads the document's state fields from a view, a transaction or a task's context. Fills in the defaults, which the
+ * state in `migrate` lacks.
+ */
 async function stateOf(context: { readonly state: unknown }): Promise<{ yBlobs: Blob[]; yKeepsDeleted: boolean }> {
   const { yBlobs = [], yKeepsDeleted = false } =
     typeof context.state === 'function' ? await context.state() : context.state
@@ -100,8 +124,9 @@ async function stateOf(context: { readonly state: unknown }): Promise<{ yBlobs: 
 }
 
 /**
- * Reads all updates of a document. The session may change between the reads, as it does for a task: the tail is read first, so
- * what is folded meanwhile is in the blobs. If a compaction has removed a blob, it begins again.
+ * Reads all stored updates of a document. In a task, the session can change between the reads. So the tail is read
+ * first: updates that leave it meanwhile are then found in the blobs. If a compaction removes a blob meanwhile, the
+ * read starts over.
  */
 export async function readStored(context: {
   readonly state: unknown
@@ -117,7 +142,7 @@ export async function readStored(context: {
   throw new Error('a piece of the document is missing')
 }
 
-/** Stores and pushes an update that the memory has applied. */
+/** Stores and pushes an update that is already applied to the in-memory document. */
 export function addUpdate(tx: DocTx, update: Uint8Array): void {
   const { tail } = tx.memory
   tail.push(update)
@@ -126,7 +151,10 @@ export function addUpdate(tx: DocTx, update: Uint8Array): void {
   else tx.yTail.append(update)
 }
 
-/** Lists a finished draft whose update the memory has applied. */
+/**
+ * Adds a completely written blob to the document, and notifies pages. Its `update` must already be applied to the
+ * in-memory document.
+ */
 export function addBlob(tx: DocTx, { id, bytes }: Blob, update: Uint8Array): void {
   fold(tx) // the blob may depend on the tail
   tx.state.yBlobs.push({ id, bytes })
@@ -135,7 +163,7 @@ export function addBlob(tx: DocTx, { id, bytes }: Blob, update: Uint8Array): voi
   compactIfDue(tx)
 }
 
-/** Makes a blob of the tail, and reports whether that had updates. */
+/** Merges the recent updates (the tail) into a new blob. Returns false if there were none. */
 export function fold(tx: DocTx): boolean {
   if (tx.peekMemory().tail.length === 0) return false
   const replica = tx.memory,
@@ -151,8 +179,8 @@ export function fold(tx: DocTx): boolean {
 }
 
 /**
- * A compaction writes the whole document, so it waits until there are changes of half that size, or until it frees a quarter.
- * Each blob costs a loader a read.
+ * Schedules a compaction if one is worth rewriting the whole document: the changes have reached half of the document's
+ * size, or a quarter of the storage would be freed, or there are many blobs, each of which costs a read on loading.
  */
 export function compactIfDue(tx: DocTx): void {
   const [first, ...changes] = tx.state.yBlobs,
@@ -163,7 +191,7 @@ export function compactIfDue(tx: DocTx): void {
   if (changes.length >= 128 || hasGrown || hasShrunk) tx.setAlarm('yjs.compact', { afterMs: 0 })
 }
 
-/** Has the pieces of blobs deleted that are not, or no longer, listed. */
+/** Schedules the deletion of blobs that are not, or no longer, part of the document. */
 export function discard(tx: DocTx, ...blobs: (Blob | Draft)[]): void {
   const garbage = blobs
     .map(blob => ({ id: blob.id, bytes: 'written' in blob ? blob.written : blob.bytes }))
@@ -173,7 +201,10 @@ export function discard(tx: DocTx, ...blobs: (Blob | Draft)[]): void {
   tx.setAlarm('yjs.sweep', { afterMs: 0 })
 }
 
-/** Deletes some of the garbage. A deletion counts as a read of the piece. */
+/**
+ * Deletes up to `sweepBytes` of discarded blobs, and sets an alarm for the rest. Deleted pieces count towards a
+ * handler's read limit.
+ */
 export function sweep(tx: DocTx): void {
   const garbage = tx.state.yGarbage
   for (let room = sweepBytes, blob; room >= pieceBytes && (blob = garbage.at(-1));) {

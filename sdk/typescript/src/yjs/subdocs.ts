@@ -19,11 +19,16 @@ export interface SubdocsOwner {
   isDestroyed(): boolean
 }
 
-/** The latest provider of each document. One that was destroyed still knows whether its document has unsaved changes. */
+/**
+ * The latest provider of each document. A destroyed provider stays here, because it knows whether the document has
+ * unsaved changes.
+ */
 const providers = new WeakMap<Y.Doc, { provider: Provider; owner: SubdocsOwner }>()
-/** For each watched document: its subdocuments, also unloaded ones that may have changes. */
+/** The subdocuments of each watched document, including unloaded ones that may have unsaved changes. */
 const families = new WeakMap<Y.Doc, Set<Y.Doc>>()
-/** For each root: the Y.Docs that have left its tree at any depth, and may have changes. */
+/**
+ * For each root document: the subdocuments, at any depth, that were unloaded or removed, and may have unsaved changes.
+ */
 const formers = new WeakMap<Y.Doc, Set<Y.Doc>>()
 const parents = new WeakMap<Y.Doc, Y.Doc>()
 const reported = new WeakSet<Y.Doc>()
@@ -43,7 +48,7 @@ export class Subdocs {
     return unsavedOf(this.doc).length === 0
   }
 
-  /** The document is a subdocument, and the provider above it is in use. */
+  /** Whether the document is a subdocument, and the provider of its nearest ancestor has not been destroyed. */
   get hasLiveParent(): boolean {
     return ownerOf(parentOf(this.doc))?.isDestroyed() === false
   }
@@ -56,7 +61,7 @@ export class Subdocs {
     )
   }
 
-  /** Is called when the provider's own `saved` has changed. */
+  /** Notifies the provider of the nearest ancestor document that this provider's `saved` has changed. */
   tellParent(): void {
     ownerOf(parentOf(this.doc))?.changed()
   }
@@ -67,7 +72,10 @@ export class Subdocs {
   }
 }
 
-/** Gives a subdocument that is loaded again the changes of its former Y.Docs that nothing is sending. Call it before it has a provider. */
+/**
+ * Copies unsaved changes into a reloaded subdocument, from earlier Y.Docs with the same guid that no provider is
+ * saving. Call it before `doc` gets its provider.
+ */
 export function inheritChanges(doc: Y.Doc): void {
   watch(doc)
   if (!parentOf(doc)) return
@@ -75,7 +83,10 @@ export function inheritChanges(doc: Y.Doc): void {
     if (former !== doc && former.guid === doc.guid && isStranded(former)) handOver(former, doc)
 }
 
-/** Has the changes of each former Y.Doc follow its guid: to a Y.Doc with a provider, or else to the parent that has the guid now. */
+/**
+ * Keeps the unsaved changes of subdocuments that have moved. The changes go to a Y.Doc that has the same guid and a
+ * provider. Failing that, the unloaded Y.Doc is assigned to the parent that now contains the guid.
+ */
 function followMoves(doc: Y.Doc): void {
   for (const former of formersOf(doc)) {
     if (!former.isDestroyed) continue
@@ -117,7 +128,7 @@ function descendantsOf(doc: Y.Doc): Y.Doc[] {
     : [...doc.subdocs].filter(subdoc => !subdoc.isDestroyed).flatMap(subdoc => [subdoc, ...descendantsOf(subdoc)])
 }
 
-/** The Y.Doc was unloaded with changes that nothing is sending. */
+/** Reports whether a Y.Doc was unloaded with unsaved changes, and has no connected provider to send them. */
 const isStranded = (doc: Y.Doc) =>
   doc.isDestroyed && !isSaved(doc) && (providers.get(doc)?.provider.status ?? 'disconnected') === 'disconnected'
 
@@ -126,10 +137,10 @@ const parentOf = (doc: Y.Doc) =>
 const unloadedOf = (doc: Y.Doc) => [...(families.get(doc) ?? [])].filter(child => child.isDestroyed)
 const isUnstored = (doc: Y.Doc) => doc.store.clients.size > 0 && !providers.has(doc)
 
-// A subdocument without a provider and without content has no subdocuments.
+// Without a provider, a subdocument counts as saved only if it is empty. It then has no nested subdocuments to check.
 const isSaved = (doc: Y.Doc) => providers.get(doc)?.provider.saved ?? !isUnstored(doc)
 
-/** Returns the owner of the nearest document with a provider, from `doc` upwards. */
+/** Returns the callbacks of the provider of `doc`, or else of its nearest ancestor that has a provider. */
 function ownerOf(doc: Y.Doc | undefined): SubdocsOwner | undefined {
   return doc && (providers.get(doc)?.owner ?? ownerOf(parentOf(doc)))
 }
@@ -149,13 +160,14 @@ function watch(doc: Y.Doc): void {
   keepOwnClientID(doc)
   doc.on('update', () => check(doc))
   doc.on('afterTransactionCleanup', ({ subdocsAdded }) => {
-    // before the application's listeners of `subdocs`
+    // Register new subdocuments here, before the application's listeners of `subdocs` run.
     for (const subdoc of subdocsAdded) adopt(doc, subdoc)
   })
   doc.on('subdocs', ({ added, removed }) => {
     for (const subdoc of added) adopt(doc, subdoc)
     for (const subdoc of removed) if (children.has(subdoc)) formersOf(doc).add(subdoc)
-    if ([...removed].some(subdoc => !subdoc.isDestroyed)) return // Yjs destroys them next, and emits the event again
+    // Wait: Yjs destroys the removed subdocuments next, and then emits this event again.
+    if ([...removed].some(subdoc => !subdoc.isDestroyed)) return
     followMoves(doc)
     for (const subdoc of unloadedOf(doc)) if (isSaved(subdoc)) children.delete(subdoc)
     ownerOf(doc)?.changed()
@@ -176,8 +188,8 @@ function adopt(parent: Y.Doc, subdoc: Y.Doc): void {
 }
 
 /**
- * Yjs gives each Y.Doc of a subdocument its parent's client id, so two Y.Docs of one guid would give different edits the same ids.
- * This replaces that id, and keeps Yjs from assigning it later.
+ * Gives a subdocument its own client id, and keeps Yjs from overwriting that id. Yjs assigns the parent's client id to
+ * subdocuments, so two Y.Docs with the same guid would give different edits the same ids.
  */
 function keepOwnClientID(doc: Y.Doc): void {
   let clientID = parentOf(doc) ? new Y.Doc().clientID : doc.clientID

@@ -17,11 +17,17 @@ export interface Download {
   updates: Uint8Array[]
   /** Where a later download continues. */
   cursor: Cursor | undefined
-  /** The last push before the download began. From there, `pushes` also reports a restore that has happened during it. */
+  /**
+   * The id of the last push before the download began. Reading `pushes` from this id also reveals a restore during the
+   * download.
+   */
   lastPush: string
 }
 
-/** Carries updates of any size between a page and its session. With `http`, it takes no place on the WebSocket. */
+/**
+ * Sends and downloads updates of any size between a page and its session. With `http`, requests use HTTP instead of the
+ * WebSocket.
+ */
 export class Transfer {
   constructor(
     private readonly session: Session<Protocol>,
@@ -29,7 +35,10 @@ export class Transfer {
     private readonly http: Places | undefined,
   ) {}
 
-  /** Reads the document from a cursor on, or all of it. `accept` gets the terms of each reply, and may throw. */
+  /**
+   * Reads the document from `cursor` on, or from the beginning. `accept` gets the document's settings from each reply,
+   * and may throw.
+   */
   async download(cursor: Cursor | undefined, signal: AbortSignal, accept: (terms: Terms) => void): Promise<Download> {
     const updates: Uint8Array[] = []
     for (let pieces: Uint8Array[] = [], lastPush: string | undefined; ;) {
@@ -38,7 +47,8 @@ export class Transfer {
       lastPush ??= reply.lastPush
       accept(part)
       for (const { blob, piece, isLast, data } of part.pieces) {
-        if (piece === 0) pieces = [] // a compaction may have replaced the blob before it
+        // A new blob begins. Drop the pieces of the previous one, which is incomplete if a compaction has replaced it.
+        if (piece === 0) pieces = []
         pieces.push(fromBase64(data))
         if (isLast) updates.push(join(pieces))
         cursor = { blob, piece: piece + 1 }
@@ -78,7 +88,7 @@ export class Transfer {
     return this.#request('read', options => this.session.snapshot('yjs.read', request, { ...options, signal }))
   }
 
-  // A request with a key goes over HTTP, also a query.
+  // If `http` is set, adds an idempotency key, because the client sends any call or query with a key over HTTP.
   #request<T>(kind: 'write' | 'read', send: (options: WriteOptions) => Promise<T>): Promise<T> {
     return (
       this.http?.request(kind, () => send({ idempotencyKey: crypto.getRandomValues(new Uint32Array(4)).join('-') })) ??

@@ -1,4 +1,5 @@
-// Yjs keeps the very object, array or bytes that it is given, hands the same out, and encodes them as they are by then.
+// Yjs stores and returns objects, arrays and bytes by reference, so changing one in place would alter the document
+// without an update. This module prevents that.
 import { isDeepStrictEqual } from 'node:util'
 import * as Y from 'yjs'
 
@@ -6,14 +7,15 @@ type Content = Y.Item['content']
 type List = Y.ContentAny | Y.ContentJSON
 
 /**
- * Keeps the plain values of a document apart from the application's code. The document has originals, which alone are encoded.
- * A reader gets a copy, and the same copy until `reset`, so it can change a value and set it again as in any Y.Doc.
+ * Isolates the plain values in a document (objects, arrays and bytes) from application code. The document keeps the
+ * originals, and only they are encoded. A reader gets a copy, the same one until `reset`, and so can change a value and
+ * set it again as in any Y.Doc.
  */
 export class Values {
   #copies = new WeakMap<object, unknown>()
   readonly #listMethods = listMethodsOf(this)
 
-  /** Forgets the copies, and so what was done to them. */
+  /** Drops the copies that readers got, and with them any changes made in place. */
   reset(): void {
     this.#copies = new WeakMap()
   }
@@ -24,13 +26,19 @@ export class Values {
     return this.#copies.get(original)
   }
 
-  /** Yjs itself reads a format's value, and writes it into the marks around an edit. So a copy that was changed is not used again. */
+  /**
+   * Like `copyOf`, but makes a new copy if the previous one was modified. Formatting attributes need this, because Yjs
+   * itself reads them and writes them into the marks around an edit.
+   */
   #intactCopyOf(original: unknown): unknown {
     if (!isDeepStrictEqual(this.copyOf(original), original)) this.#copies.delete(original as object)
     return this.copyOf(original)
   }
 
-  /** Protects what a document has beyond the clocks in `from`. With `areShared`, the application may still have those values. */
+  /**
+   * Makes the values inserted since the clocks in `from` readable only as copies. Set `areShared` if the application
+   * may still hold references to them, so that the originals are cloned too.
+   */
   protectSince(doc: Y.Doc, from: ReadonlyMap<number, number>, areShared: boolean): void {
     for (const [client, structs] of doc.store.clients) {
       const clock = from.get(client) ?? 0
@@ -71,11 +79,14 @@ export class Values {
   }
 }
 
-/** Returns the methods by which the items of a list's content would leave it, or enter it. */
+/**
+ * Returns overrides for the methods of ContentAny and ContentJSON that return or take values, so that callers never get
+ * the originals.
+ */
 function listMethodsOf(values: Values): Partial<List> & ThisType<List> {
   const classOf = (content: List) => content.constructor as typeof Y.ContentAny
   return {
-    // Yjs calls this to read a single item, too. So an item is copied only when it is read.
+    // Yjs calls this even to read a single item, so the proxy copies each item only when it is read.
     getContent() {
       const { arr } = this
       return new Proxy([], { get: (_, key) => values.copyOf(Reflect.get(arr, key)), has: (_, key) => key in arr })
@@ -97,7 +108,7 @@ function listMethodsOf(values: Values): Partial<List> & ThisType<List> {
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 
-/** Copies as much of a value as Yjs encodes. */
+/** Returns a deep copy of a value, with only the properties that Yjs encodes. */
 function clone(value: unknown): unknown {
   if (!isObject(value)) return value
   if (value instanceof Uint8Array) return new Uint8Array(value)

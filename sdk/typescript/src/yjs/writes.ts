@@ -22,18 +22,23 @@ import {
   writePieces,
 } from './storage.js'
 
-/** Insertions wait for a compaction beyond this. The rest of the storage is for deletions. */
+/** Above this stored size, insertions must wait for a compaction. The remaining storage is reserved for deletions. */
 const crowdedBytes = storedBytesMax - (512 << 10)
 
 const uploadsMax = 8,
   uploadsOfMemberMax = 2
 
-/** A member whose update has failed at a high cost must wait for so long. */
+/**
+ * How long a member may not write after an expensive failure: an update that timed out, or failed while being applied.
+ */
 const penaltyMs = 30_000
 
 /** Checks and stores the updates of all documents of one type. */
 export class Writes {
-  /** When members may write again, by session and member. It is not in the state, because a handler that throws changes nothing. */
+  /**
+   * When each penalized member may write again, keyed by session and member. This cannot be in the state, because a
+   * handler that throws stores nothing.
+   */
   readonly #penalties = new Map<string, number>()
 
   constructor(private readonly rules: Rules) {}
@@ -49,18 +54,23 @@ export class Writes {
 
   async upload(tx: DocTx, input: UploadPiece): Promise<Receipt> {
     const receipt = await this.#storePiece(tx, input)
-    if (input.id === undefined) resumePlans(tx) // the later pieces do not need the memory
+    // Only for the first piece, so that later pieces need not load the document into memory.
+    if (input.id === undefined) resumePlans(tx)
     return receipt
   }
 
-  /** Stores a piece of a large update. Nothing refers to the pieces until the last has arrived, and the whole is valid. */
+  /**
+   * Stores one piece of a large update. The update joins the document only when the last piece has arrived and the
+   * whole update is valid.
+   */
   async #storePiece(tx: DocTx, input: UploadPiece): Promise<Receipt> {
     checkSchema(tx, this.rules, input?.schemaVersion)
     const piece = decodePiece(input?.data),
       id = input.id ?? this.#beginUpload(tx, input.bytes)
     if (id === undefined) return { later: true }
     const upload = tx.state.yUploads.find(upload => upload.id === id && upload.member === memberOf(tx))
-    if (!upload || upload.written !== input.offset) return { later: true } // it has expired, or a restore has lost pieces
+    // The upload has expired, or a restore has lost some of its pieces.
+    if (!upload || upload.written !== input.offset) return { later: true }
     if (piece.length !== Math.min(pieceBytes, upload.bytes - upload.written))
       throw new AppError('bad_payload', `a piece has ${pieceBytes} bytes, or the rest of its update`)
     writePieces(tx, upload, piece)
@@ -93,7 +103,10 @@ export class Writes {
     return upload.id
   }
 
-  /** Checks, applies and stores an update. `draft` has its pieces, if it was uploaded; the result `listed` means that they are now a blob. */
+  /**
+   * Checks, applies and stores an update. For an upload, `draft` is the blob that holds the update. Returns `listed` if
+   * that blob is now part of the document, `later` if the client must retry, and otherwise `stored`.
+   */
   #admit(tx: DocTx, update: Uint8Array, draft?: Draft): 'stored' | 'listed' | 'later' {
     if (this.#isPenalized(tx)) return 'later'
     const replica = tx.peekMemory(),
@@ -107,7 +120,7 @@ export class Writes {
         throw new AppError(collisionCode, collisionMessage)
       const added = measureNew(doc, structs)
       checkSize(replica, added, () => confine(timeoutMs, () => deletedBytes(doc, ds)))
-      // Little is new in an upload that is sent again. Then only that is stored.
+      // If little of an upload is new, as when it is sent again, store only the new part and not the uploaded blob.
       const newBytes = [...ds.clients.values()].reduce((sum, ranges) => sum + splitBytes * ranges.length, added.bytes)
       const upload = draft && newBytes > pieceBytes ? { draft, update } : undefined
       const room = (added.bytes > 0 ? crowdedBytes : storedBytesMax) - storedBytes(tx)
@@ -125,7 +138,8 @@ export class Writes {
       if (change) storeChange(tx, change, upload)
       return change && upload ? 'listed' : 'stored'
     } catch (error) {
-      if (isApplying || (error as AppError).code === 'update_too_slow') this.#penalize(tx) // the former costs the memory
+      // Both failures are expensive: after a failure while applying, the in-memory document must be rebuilt.
+      if (isApplying || (error as AppError).code === 'update_too_slow') this.#penalize(tx)
       throw error
     }
   }
@@ -149,7 +163,7 @@ function awaitCompaction(tx: DocTx): 'later' {
   return 'later'
 }
 
-/** Ends an upload that is not complete. */
+/** Cancels an incomplete upload, and schedules the deletion of its pieces. */
 export function abandon(tx: DocTx, id: string): void {
   discard(tx, ...tx.state.yUploads.filter(upload => upload.id === id))
   endUpload(tx, id)
@@ -168,7 +182,7 @@ function decodePiece(data: unknown): Uint8Array {
     const bytes = typeof data === 'string' ? fromBase64(data) : undefined
     if (bytes && bytes.length <= pieceBytes) return bytes
   } catch {
-    /* It is not base64. */
+    /* Invalid base64 gets the error below. */
   }
   throw new AppError('bad_payload', `expected base64 of up to ${pieceBytes} bytes`)
 }

@@ -6,28 +6,31 @@ import type { Mirror } from './mirror.js'
 import type { Transcript } from './transcript.js'
 
 export interface Listeners<M extends UIMessage> extends Pick<ChatInit<M>, 'onData' | 'onError' | 'onFinish'> {
-  /** The key of a call is the same in all tabs, and no other call has it. */
+  /** The AI SDK's `onToolCall`, with an `idempotencyKey` that is unique to the tool call, and the same in all tabs. */
   onToolCall?: (event: {
     toolCall: Parameters<ChatOnToolCallCallback<M>>[0]['toolCall'] & { idempotencyKey: string }
   }) => void | PromiseLike<void>
 }
 
-/** A tool call that the page's `onToolCall` has got. */
+/** A tool call that was passed to the page's `onToolCall`. `at` is the index of its chunk in the answer. */
 interface Handled {
   transcript: Transcript
   at: number
   id: string
 }
 
-/** Calls the page's callbacks for what arrives in a mirror, as a chat of the AI SDK does for its stream. */
+/**
+ * Calls the page's callbacks, such as `onData` and `onFinish`, as chunks arrive from the session. A chat of the AI SDK
+ * does the same for its stream.
+ */
 export class Callbacks {
-  /** The call whose `onToolCall` is running. They run one at a time. */
+  /** The tool call for which `onToolCall` is running. Only one runs at a time. */
   handling: Handled | undefined
   readonly #handlers = new Serial()
   #handlersLeft = 0
-  /** The indexes of the calls that `onToolCall` has got or will get. */
+  /** For each answer, the chunk indexes of the tool calls that were already queued for `onToolCall`. */
   readonly #announced = new WeakMap<Transcript, Set<number>>()
-  /** The answers that the page has seen running, and whose end it has not reported. */
+  /** The answers that the page has seen running, and for which `onFinish` has not been called yet. */
   readonly #unfinished = new Set<Transcript>()
 
   /** `onhandled` is called when an `onToolCall` has ended, with its error if it has thrown. */
@@ -41,7 +44,10 @@ export class Callbacks {
     return this.#handlersLeft > 0
   }
 
-  /** Plans the calls of `onToolCall`, and returns a function for the other callbacks, to be called once the page shows the mirror. */
+  /**
+   * Queues `onToolCall` for new tool calls. Returns a function that runs the other callbacks. Call that function once
+   * the page shows the new messages.
+   */
   collect(): (messages: UIMessage[]) => void {
     const data: Chunk[] = []
     for (const transcript of this.mirror.transcripts) {
@@ -52,7 +58,8 @@ export class Callbacks {
       }
     }
     const { last, status } = this.mirror
-    // A tool of the page runs once no crash can take its call back, and also if that call has arrived while no page was open.
+    // Run the page's tools only when the answer has stopped running, so that no crash can discard their calls. This
+    // includes calls that arrived while no page was open.
     for (const call of last && status.isOwn && !status.running ? last.calls.filter(waitsForResult) : [])
       this.#announce(last!, call.at)
     const finished = [...this.#unfinished].filter(transcript => transcript !== last || !status.running)
@@ -71,7 +78,10 @@ export class Callbacks {
     guard(() => this.listeners.onError?.(error))
   }
 
-  /** Returns the open call to which a result with an id belongs. A slow handler's result never goes to a later call with that id. */
+  /**
+   * Returns the open tool call that a result with this `toolCallId` belongs to. The result of a slow `onToolCall` never
+   * goes to a later call that reuses the id.
+   */
   findCall(id: string): OpenCall | undefined {
     const { last } = this.mirror
     const { handling } = this
@@ -127,7 +137,7 @@ export class Callbacks {
   }
 }
 
-/** An exception of the page's callback must not stop the chat. */
+/** Runs a callback of the page and logs any exception, which must not stop the chat. */
 function guard(callback: () => void): void {
   try {
     callback()

@@ -1,4 +1,4 @@
-// Finds out what a page means with `setMessages`.
+// Compares the list that a page passes to `setMessages` with the stored messages, to find the intended change.
 import { isDeepEqualData, isToolUIPart, type UIMessage } from 'ai'
 import { throughJSON } from '../chunks.js'
 
@@ -6,15 +6,18 @@ type Part = UIMessage['parts'][number]
 
 /** How a page's list of messages differs from the stored ones. */
 export interface Change {
-  /** The stored messages that the list lacks, or has in another form. */
+  /** The stored messages that are missing or modified in the page's list. */
   omitted: UIMessage[]
-  /** The omitted messages are the end of the chat. Otherwise there is at most one. */
+  /** True if `omitted` are the last messages of the chat. If false, `omitted` has at most one message. */
   isCut: boolean
-  /** The user's messages that follow the stored ones. */
+  /** The user messages that the page's list adds after the stored messages. */
   added: UIMessage[]
 }
 
-/** Returns the change, or undefined if a page may not make it. `isUnchanged` gets a message of the list and the stored one with its id. */
+/**
+ * Returns how `list` differs from `stored`, or undefined if a page may not make that change. `isUnchanged` compares a
+ * message of the list with the stored message that has the same id.
+ */
 export function findChange(
   stored: readonly UIMessage[],
   list: readonly UIMessage[],
@@ -43,8 +46,8 @@ export function isStoppedQuestion(messages: readonly UIMessage[]): boolean {
 }
 
 /**
- * Reports whether a message equals the original, but for errors that it gives to open tool calls. Libraries set such errors before
- * they send a message. They can be ignored, because the session ends the open calls when it gets that message.
+ * Reports whether `message` equals `original`, ignoring open tool calls that it marks as failed or denied. UI libraries
+ * mark them so before they send a new message, and the session ends those calls anyway when that message arrives.
  */
 export function isEquivalent(message: UIMessage, original: UIMessage): boolean {
   const parts = message.parts.map((part, i) => (endsOpenCall(part, original.parts[i]) ? original.parts[i] : part))

@@ -24,11 +24,16 @@ import { Responses } from './responses.js'
 export interface ChatControllerOptions<M extends UIMessage> extends Listeners<M>, Schemas {
   /** How many messages to load at first, and with each `loadOlder`: 1 to 1,000, rounded up to whole turns. The default is 20. */
   pageSize?: number
-  /** With false, a large file keeps its placeholder until you pass that to `loadFile`. */
+  /**
+   * If false, large files are not downloaded automatically. Their URL is a placeholder until you pass it to `loadFile`.
+   */
   loadFiles?: boolean
 }
 
-/** A chat of the AI SDK, for any framework and of any copy of the package `ai`. */
+/**
+ * A chat object of the AI SDK. The type is minimal, so that it fits any UI framework and any installed copy of the
+ * package `ai`.
+ */
 export interface StockChat {
   readonly id: string
   readonly generateId: () => string
@@ -36,7 +41,10 @@ export interface StockChat {
 
 type Methods = Pick<AbstractChat<UIMessage>, 'sendMessage' | 'regenerate' | 'addToolOutput' | 'addToolApprovalResponse'>
 
-/** The end of the chat from the message with the number `replaces` on, and what the page had seen when it left that end out. */
+/**
+ * The messages that a page drops from the end of the chat, from the number `replaces` on, and how much of the chat the
+ * page had seen then.
+ */
 interface Cut extends Seen {
   replaces: number
 }
@@ -44,8 +52,9 @@ interface Cut extends Seen {
 const retryMs = 1000
 
 /**
- * Makes a chat of the AI SDK show a session of `defineChat`, which has the chat's id. It replaces the chat's methods by requests to
- * that session, and derives the chat's messages, status and error from the session and from what the page has yet to send.
+ * Connects a chat of the AI SDK to the `defineChat` session with the same id. The controller replaces the chat's
+ * methods with requests to that session. It derives the chat's messages, status and error from the session and from the
+ * page's unsent changes.
  */
 export class ChatController<M extends UIMessage = UIMessage> {
   readonly #state: ChatState<UIMessage>
@@ -57,24 +66,33 @@ export class ChatController<M extends UIMessage = UIMessage> {
   readonly #callbacks: Callbacks
   /** Requests reach the session in the order in which the user has made them. */
   readonly #requests = new Serial()
-  /** The message objects that the page has got for stored messages. */
+  /** The objects of stored messages that were handed to the page. `setMessages` treats these objects as unchanged. */
   readonly #shown = new WeakSet<UIMessage>()
   readonly #waiters = new Set<() => void>()
   #follower: Follower | undefined
   #followers = 0
   #wasFollowed = false
-  /** The requests whose outcome the mirror does not have yet. */
+  /** The requests whose outcome has not yet reached the page's copy of the chat. */
   readonly #unsettled = new Set<Promise<unknown>>()
-  /** The requests for an answer that are under way, beside messages. Each hides the stored messages with these numbers. */
+  /**
+   * The pending `regenerate` and `continue` requests. Each hides the stored messages numbered from `hidesFrom` to
+   * `last`.
+   */
   #asking: { hidesFrom: number; last: number }[] = []
-  /** The end that `setMessages` has just left out. A request that follows at once replaces it. */
+  /**
+   * The messages that `setMessages` has just dropped from the end of the chat. A request in the same turn of the event
+   * loop replaces them.
+   */
   #omission: { cut: Cut; messages: UIMessage[] } | undefined
   /** The ids of the messages that `setMessages` has left out, while their removal is under way. */
   readonly #removing = new Set<string>()
   #stops = 0
   #isResponding = false
   #error: Error | undefined
-  /** What the chat was last given. Some frameworks wrap it in proxies. */
+  /**
+   * The list last assigned to the chat's messages. It is kept for comparisons, because some frameworks wrap the chat's
+   * own list in proxies.
+   */
   #lastMessages: UIMessage[] = []
   #lastQueue: UIMessage[] = []
   #wasLoaded = false
@@ -114,7 +132,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return this.#mirror.hasOlder
   }
 
-  /** The messages that wait for their turn, from all tabs. */
+  /** The user messages, from all tabs, that are queued behind the current answer. */
   get queue(): M[] {
     return [
       ...this.#mirror.queue,
@@ -122,7 +140,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     ] as M[]
   }
 
-  /** Returns why an answer has failed, also if later messages follow it. */
+  /** Returns the error text of the answer with this id, if it has failed. The answer need not be the last message. */
   errorOf = (id: string): string | undefined => {
     const transcript = this.#mirror.transcripts.findLast(({ entry }) => entry.id === id)
     return transcript && transcript === this.#mirror.last
@@ -136,7 +154,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#follower?.loadFiles()
   }
 
-  /** Loads the file that has a placeholder as its URL, and resolves to its data URL. It resolves to any other URL as it is. */
+  /**
+   * Downloads the file that the placeholder `url` stands for, and resolves to its data URL. Any other URL is returned
+   * unchanged.
+   */
   loadFile = async (url: string): Promise<string> => {
     const value = await this.#mirror.loadFile(url)
     return typeof value !== 'string' ? url : value.startsWith('data:') ? toPassiveURL(value) : value
@@ -145,7 +166,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
   /** Deletes messages for all tabs and for the model, also queued ones, and those that were not sent. It rejects if the chat refuses. */
   removeMessages = async (ids: readonly string[]): Promise<void> => {
     const unsent = this.#outbox.items.filter(item => ids.includes(item.message.id))
-    // An edit that was not accepted has the id of the stored message, which stays.
+    // An unsent edit has the same id as the stored message that it would replace. Remove only the edit.
     const stored = ids.filter(
       id => !unsent.some(item => item.message.id === id && (item.state === 'held' || item.replaces !== undefined)),
     )
@@ -163,7 +184,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     await this.#request(async () => this.#link.exists && this.#link.session.call('clear', seen))
   }
 
-  /** Loads the messages and follows the session, until the returned function is called. That leaves a running answer alone. */
+  /**
+   * Loads the messages and keeps them up to date, until the returned function is called. Calling it does not stop a
+   * running answer.
+   */
   follow(): () => void {
     this.#wasFollowed = true
     return this.#follow()
@@ -188,7 +212,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#follower = new Follower(this.#link, this.#mirror, {
       ontransient: chunk => this.#callbacks.data(chunk),
       onerror: error => {
-        if (hasCode(error, 'logged_out')) this.#outbox.drop(this.#outbox.items) // the next user must not send them
+        // Drop the unsent messages, so that they are not sent as the next user who logs in.
+        if (hasCode(error, 'logged_out')) this.#outbox.drop(this.#outbox.items)
         if (error) this.#fail(error)
         else this.#clearError()
       },
@@ -215,7 +240,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
       addToolApprovalResponse,
       stop: () => this.#stop(),
       clearError: () => this.#clearError(),
-      resumeStream: async () => {}, // the follower never loses an answer
+      // There is nothing to resume: the Follower reconnects to a running answer by itself.
+      resumeStream: async () => {},
       experimental_removeQueuedMessage: (id: string) =>
         void (
           this.queue.some(message => message.id === id) &&
@@ -256,7 +282,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return this.#send(item)
   }
 
-  /** Makes a message replace the one with its id, and all later ones. */
+  /** Turns `item` into an edit, which replaces the message with the same id and all later messages. */
   #prepareEdit(item: Unsent): void {
     const { id } = item.message
     const held = this.#outbox.items.filter(other => other.state === 'held')
@@ -267,7 +293,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
         `the chat has no message of a user with the id ${id}; to change a queued one, remove it and send another`,
       )
     item.replaces = entry?.number
-    this.#outbox.drop(entry ? held : held.slice(index)) // the edit may have their files
+    // `drop` keeps the uploaded files of these messages, which the edit may still use.
+    this.#outbox.drop(entry ? held : held.slice(index))
   }
 
   async #send(item: Unsent): Promise<void> {
@@ -301,7 +328,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
   readonly #regenerate: Methods['regenerate'] = async ({ messageId, ...options } = {}) => {
     const body = bodyOf(options)
     if (this.#omission) {
-      // A new answer to the last message that is left replaces the omitted ones, too.
+      // Regenerating from the last remaining message also replaces the messages that `setMessages` has dropped.
       messageId ??= this.#lastMessages.at(-1)?.id
       if (messageId == null) throw new RangeError('the chat has no message to answer')
       this.#omission = undefined
@@ -322,7 +349,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     )
   }
 
-  /** Is `sendMessage()` without a message. Programs also call that after a response, which is on its way by then. */
+  /**
+   * Implements `sendMessage()` without a message, which continues or regenerates the answer. Applications also call it
+   * after a tool result or approval. That response is already being sent, so the method then only waits for the answer.
+   */
   async #goOn(body: unknown): Promise<void> {
     if (this.#omission && this.#lastMessages.at(-1)?.role === 'user') return this.#regenerate({ body: body as object })
     if (!this.#settleOmission()) return
@@ -336,7 +366,9 @@ export class ChatController<M extends UIMessage = UIMessage> {
     )
   }
 
-  /** Makes a request for an answer, and meanwhile hides the stored messages from a number on. */
+  /**
+   * Requests an answer. While the request is pending, the stored messages from the number `hidesFrom` on are hidden.
+   */
   async #askWithout(hidesFrom: number, request: () => Promise<number>): Promise<void> {
     const asking = { hidesFrom, last: this.#mirror.last!.entry.number }
     this.#asking.push(asking)
@@ -347,8 +379,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
   }
 
   /**
-   * Makes a request that resolves to the number of an answer, and waits until that answer has ended. `settle` is called once the mirror
-   * has the outcome, and reports whether to wait.
+   * Runs `request`, which resolves to the message number of an answer, and waits until that answer has ended. `settle`
+   * is called once the page's copy of the chat reflects the request's outcome, and returns false to skip the wait.
    */
   async #ask(request: () => Promise<number | undefined>, settle: (isAccepted: boolean) => boolean): Promise<void> {
     const release = this.#wasFollowed ? undefined : this.#follow()
@@ -360,10 +392,14 @@ export class ChatController<M extends UIMessage = UIMessage> {
     release?.()
   }
 
-  /** Makes a request in its turn, and refreshes the mirror. `settle` gets its result, or undefined after a failure. */
+  /**
+   * Runs `request` after all earlier requests, and refreshes the page's copy of the chat. `settle` gets the result, or
+   * undefined after a failure.
+   */
   #request<T>(request: () => Promise<T>, settle?: (result: T | undefined) => void): Promise<T> {
     this.#clearError()
-    this.#startFollower() // the user's access may be back
+    // Restart the follower if it has ended, because the user may have regained access.
+    this.#startFollower()
     const outcome = this.#requests.run(request).then(
       async result => {
         this.#follower?.wake()
@@ -389,7 +425,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return request.finally(() => this.#unsettled.delete(request))
   }
 
-  /** Lets a request that depends on the messages wait for the page's earlier ones. The AI SDK applies those at once. */
+  /**
+   * Waits until the messages reflect all of the page's earlier requests. Callers expect that, because the AI SDK alone
+   * applies changes at once.
+   */
   async #settled(): Promise<void> {
     while (this.#unsettled.size > 0) await Promise.allSettled(this.#unsettled)
   }
@@ -415,7 +454,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const report = (error: Error) => this.#callbacks.error(error)
     this.#stops++
     if (status.running && !this.#isAsking) {
-      // It does not wait for an upload that is on its way to the queue.
+      // Bypass `#requests`, so that the stop does not wait for the upload of a message that is being queued.
       await this.#track(stop(last!.entry.number).then(() => this.#refresh())).catch(report)
     } else if (this.#isBusy || this.#mirror.queue.length > 0) {
       for (const item of this.#outbox.items) if (!item.isForQueue) item.sending?.abort()
@@ -434,7 +473,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#clearError()
   }
 
-  /** Sends the responses that are due, for as long as it takes. Nobody else would give the result of a page's tool again. */
+  /**
+   * Sends the pending tool results and approvals. Retries for as long as the session is unreachable, because only this
+   * page has those results.
+   */
   async #sendResponses(): Promise<void> {
     this.#isResponding = true
     for (let pending; (pending = this.#responses.next);) {
@@ -455,7 +497,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#update()
   }
 
-  /** Is `setMessages`; see ../DESIGN.md. It throws a TypeError for a change that a page may not make. */
+  /** Implements `setMessages`; see ../DESIGN.md. Throws a TypeError for a change that a page may not make. */
   #setMessages(messages: readonly UIMessage[]): void {
     this.#omission = undefined
     const isUnchanged = (message: UIMessage, original: UIMessage) =>
@@ -464,7 +506,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const change = findChange(this.#storedMessages(), messages, isUnchanged)
     if (!change) {
       const error = cannotSetMessages()
-      this.#fail(error) // libraries drop the exception
+      // Also show the error in the chat, because UI libraries swallow the exception.
+      this.#fail(error)
       throw error
     }
     const { omitted, isCut, added } = change
@@ -485,13 +528,16 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return { ...this.#mirror.seen, replaces: entry.number }
   }
 
-  /** Returns what an edit that the chat has refused was to replace. */
+  /** If the outbox holds an edit that was not accepted, returns the range of messages that the edit would replace. */
   #heldCut(): Cut | undefined {
     const edit = this.#outbox.items.find(item => item.state === 'held' && item.replaces !== undefined)
     return edit && { last: edit.last, seen: edit.seen, replaces: edit.replaces! }
   }
 
-  /** Replaces the messages that go with the next request, and returns the new ones. It skips those that are being sent. */
+  /**
+   * Replaces the outbox's `held` messages, which are sent with the next request, and returns the new entries. Skips
+   * messages that are already being sent.
+   */
   #hold(messages: readonly UIMessage[]): Unsent[] {
     const outbox = this.#outbox
     const former = outbox.items.filter(item => item.state === 'held')
@@ -511,7 +557,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return held
   }
 
-  /** Removes an omitted end that no request has replaced. If that end has several messages, it shows them again, and reports false. */
+  /**
+   * Handles messages that `setMessages` dropped from the end of the chat, if no request has replaced them. A single
+   * message is deleted. Several messages are shown again, and the result is then false.
+   */
   #settleOmission(): boolean {
     if (!this.#omission) return true
     const { cut, messages } = this.#omission
@@ -532,7 +581,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     ).catch(error => this.#fail(error))
   }
 
-  /** The last answer is being written, or the page is about to let it go on. */
+  /** Whether the last answer is being written, or is about to continue with this page's tool results or approvals. */
   get #isAnswering(): boolean {
     return this.#mirror.status.running || this.#callbacks.isHandling || this.#responses.areComplete
   }
@@ -583,19 +632,21 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return newest.type === 'start' ? 'submitted' : 'streaming'
   }
 
-  /** Shows the present state in the chat, and tells the page's callbacks. */
+  /** Recomputes the chat's messages, queue, error and status, and calls the page's callbacks. */
   #update(): void {
     const state = this.#state
     const failed = this.#outbox.items.find(item => item.error && item.error === this.#error)
     this.#outbox.reconcile()
-    if (failed && !this.#outbox.items.includes(failed) && isAway(failed.error)) this.#error = undefined // it has arrived after all
+    // Clear the error if the message whose request seemed to fail has reached the session after all.
+    if (failed && !this.#outbox.items.includes(failed) && isAway(failed.error)) this.#error = undefined
     const notify = this.#follower?.isEnded === false ? this.#callbacks.collect() : undefined
     const stored = this.#storedMessages()
     const messages = [...stored, ...this.#outbox.items.filter(item => !item.isForQueue).map(item => item.message)]
     const error = this.#error ?? this.#storedError()
     const status = error ? 'error' : this.#status()
     for (const message of stored) this.#shown.add(message)
-    // A framework renders again only if the chat's own state changes, so `isLoaded` comes with a new list.
+    // A framework only renders again if the chat's own state changes. So assign a new list when `isLoaded` changes,
+    // too.
     const hasChanged = !areSame(messages, this.#lastMessages) || this.isLoaded !== this.#wasLoaded
     this.#wasLoaded = this.isLoaded
     if (hasChanged) state.messages = this.#lastMessages = messages

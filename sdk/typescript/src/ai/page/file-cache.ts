@@ -1,7 +1,7 @@
 import { download, type FileRef, type NewFile, placeholderOf, toPassiveURL, upload } from '../files.js'
 import { type Link, Serial } from './link.js'
 
-/** The files that a page has sent or loaded. Each passes the network once. */
+/** Caches the files that a page has uploaded or downloaded, so that each is transferred only once. */
 export class FileCache {
   readonly #files = new Map<string, { ref: FileRef; value?: unknown; loading?: Promise<void> }>()
   readonly #downloads = new Serial()
@@ -10,19 +10,22 @@ export class FileCache {
 
   valueOf = (ref: FileRef): unknown => this.#files.get(ref.id)?.value
 
-  /** Returns the file that a message has as a URL, or as a placeholder. */
+  /** Returns the known file whose data URL or placeholder is `url`. */
   find = (url: string): FileRef | undefined => {
     const has = (value: unknown) => typeof value === 'string' && (value === url || toPassiveURL(value) === url)
     return [...this.#files.values()].find(({ ref, value }) => ref.prefix && (url === placeholderOf(ref) || has(value)))
       ?.ref
   }
 
-  /** Notes that a message has a file. */
+  /** Registers a file that a message refers to, without downloading it. */
   note(ref: FileRef): void {
     if (!this.#files.has(ref.id)) this.#files.set(ref.id, { ref })
   }
 
-  /** Resolves when `valueOf` has the file, or the chat no longer has it. A file that is not urgent waits for the others of its kind. */
+  /**
+   * Downloads a file for `valueOf`, unless it is cached. Also resolves if the file was deleted. Downloads that are not
+   * urgent run one at a time.
+   */
   load(ref: FileRef, isUrgent: boolean): Promise<void> {
     this.note(ref)
     const file = this.#files.get(ref.id)!
@@ -35,7 +38,10 @@ export class FileCache {
     }))
   }
 
-  /** Stores files in the chat, or none of them. After an abort it ends with the present piece. */
+  /**
+   * Uploads files to the chat. If one fails, all are discarded. An abort takes effect after the piece that is being
+   * sent.
+   */
   async store(files: readonly NewFile[], signal?: AbortSignal): Promise<void> {
     try {
       for (const file of files) {
@@ -51,7 +57,10 @@ export class FileCache {
     for (const { ref, value } of files) this.#files.set(ref.id, { ref, value })
   }
 
-  /** Lets the chat delete files that no message will have. If that fails, it does so after an hour. */
+  /**
+   * Asks the session to delete uploaded files that no message will use. If the request fails, the session deletes them
+   * after an hour.
+   */
   discard(ids: readonly string[]): void {
     this.forget(id => ids.includes(id))
     if (ids.length > 0) this.link.session.call('discard', [...ids]).catch(() => {})

@@ -2,7 +2,10 @@ import type { Chunk, Progress } from '../chunks.js'
 import { hasCode, isAway, type Link, sleep } from './link.js'
 import type { Mirror } from './mirror.js'
 
-/** The pause after a failure, and between two looks at a chat that does not exist. It doubles up to these bounds. */
+/**
+ * The first delay before a retry, or between polls for a chat that does not exist yet. It doubles up to `retryMsMax`
+ * for retries, and `lookMsMax` for polls.
+ */
 const pauseMsMin = 250
 const retryMsMax = 15_000
 const lookMsMax = 2000
@@ -11,13 +14,16 @@ const goneCodes = ['session_closed', 'session_expired', 'unknown_session']
 const finalCodes = ['revoked', 'permission_denied']
 
 export interface FollowerEvents {
-  /** Gets a data part that is not stored. */
+  /** Is called with each transient data part, which the chat does not store. */
   ontransient(chunk: Chunk): void
-  /** Gets the error that keeps the page from following, or undefined once it follows again. */
+  /** Is called with the error that keeps the page from receiving changes, and with undefined after recovery. */
   onerror(error: Error | undefined): void
 }
 
-/** Keeps a mirror up to date, whichever tab or device changes the chat, until `end`, or until the access has ended. */
+/**
+ * Keeps the page's copy of a chat up to date with changes from any tab or device, until `end` is called or the user
+ * loses access.
+ */
 export class Follower {
   readonly #ended = new AbortController()
   #wake = new AbortController()
@@ -41,18 +47,18 @@ export class Follower {
     this.#wake.abort()
   }
 
-  /** Tells that the page has opened the session. */
+  /** Ends the delay between polls for a missing session. Call it when the page may have created the session. */
   wake(): void {
     this.#wake.abort()
   }
 
-  /** Resolves when the mirror has all that the session had at this call, or when the follower has ended. It never fails. */
+  /** Refreshes the page's copy of the chat, and retries until that succeeds or the follower ends. Never rejects. */
   async refresh(): Promise<void> {
     await this.#persist(() => this.mirror.refresh())
     this.loadFiles()
   }
 
-  /** Loads the files that the mirror lacks, beside its other work. */
+  /** Starts downloading the missing files of the loaded messages in the background. */
   loadFiles(): void {
     this.#lacksFiles = true
     if (this.#isLoadingFiles) return
@@ -79,7 +85,7 @@ export class Follower {
     }
   }
 
-  /** Resolves when the follower has ended, the chat was deleted, or the user has logged out. */
+  /** Applies the session's pushes until the follower ends, the chat is deleted, or the user logs out. */
   async #followPushes(): Promise<void> {
     const { session } = this.link
     let after = this.mirror.lastPush
@@ -91,7 +97,8 @@ export class Follower {
         if (event.type === 'gap' || event.topic === 'changed') void this.refresh()
         else if (event.topic === 'answer' && event.value.value) void this.#addProgress(event.value.value)
       }
-      if (!this.isEnded) await this.mirror.refresh() // fails with the reason
+      // The pushes have ended. This read throws the error that tells why.
+      if (!this.isEnded) await this.mirror.refresh()
     })
   }
 
@@ -122,7 +129,10 @@ export class Follower {
     }
   }
 
-  /** Forgets the chat. The next attempt takes a new handle, which may be of another user, or reach a new chat with this id. */
+  /**
+   * Clears the page's copy of the chat. The next request uses a new session handle, which may belong to another user,
+   * or reach a new chat with the same id.
+   */
   async #startOver(): Promise<void> {
     if (!this.link.exists) return
     this.link.exists = false

@@ -1,10 +1,16 @@
 import type { ChatSession } from '../../ai.js'
 import type { BatonError, Client, Session } from '../../client.js'
 
-/** A page's way to its chat. Reading never opens the session, so a chat that is only viewed does not exist. */
+/**
+ * Holds a page's handle for the chat's session. Reads never create the session, so merely viewing a new chat stores
+ * nothing.
+ */
 export class Link {
   session: Session<ChatSession>
-  /** The session has responded. The handle then stays until the page has forgotten that session's messages. */
+  /**
+   * True once the session has responded. `session` is then not replaced until the page discards that session's
+   * messages.
+   */
   exists = false
 
   constructor(
@@ -14,7 +20,10 @@ export class Link {
     this.session = client.session(id)
   }
 
-  /** Resolves to the result of a first request, or to undefined if the session does not exist. With `open`, that request opens it. */
+  /**
+   * Runs `request` on a session that may not exist yet. With `open`, the request creates a missing session. Without,
+   * the result is then undefined.
+   */
   async reach<T>(request: (session: Session<ChatSession>) => Promise<T>, open: boolean): Promise<T | undefined> {
     if (this.exists) return request(this.session)
     try {
@@ -23,7 +32,8 @@ export class Link {
       const hasEnded = hasCode(error, 'session_closed', 'session_expired')
       if (!open && (hasEnded || hasCode(error, 'unknown_session'))) return undefined
       if (!hasEnded) throw error
-      return this.#reachWithNewHandle(request, open) // the handle has met the former session of this id as it ended
+      // The request reached an earlier session with this id just as that ended. Try again, to create a new one.
+      return this.#reachWithNewHandle(request, open)
     }
   }
 
@@ -41,7 +51,10 @@ export function hasCode(error: unknown, ...codes: string[]): boolean {
   return codes.includes(appCode ?? code)
 }
 
-/** Reports whether a request has failed because the network, the cluster or the app was away. It may have taken effect. */
+/**
+ * Reports whether a request failed because the network, the cluster or the app was unavailable. The request may still
+ * have taken effect.
+ */
 export function isAway(error: unknown): boolean {
   return (
     hasCode(error, 'client_gone') ||

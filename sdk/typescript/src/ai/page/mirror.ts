@@ -19,13 +19,16 @@ const entriesMax = 1000
 const cutText = 'The answer was cut off.'
 const idle = { running: false, error: null, isOwn: true }
 
-/** A page's copy of the end of a chat. One job at a time changes it, so what the page shows is always what the session had. */
+/**
+ * A page's copy of the latest messages of a chat. Updates run one at a time, so the page only shows states that the
+ * session has had.
+ */
 export class Mirror {
   transcripts: Transcript[] = []
   queue: UIMessage[] = []
   /** The status of the last message. */
   status: Pick<Content, 'running' | 'error' | 'isOwn'> = idle
-  /** A push that the copy includes. It is undefined until the session has responded. */
+  /** The id of the session's last push as of the latest refresh. Undefined until the session has responded. */
   lastPush: string | undefined
   readonly #jobs = new Serial()
   #queued = new Map<string, UIMessage & HasFiles>()
@@ -52,7 +55,7 @@ export class Mirror {
     return (this.transcripts[0]?.entry.prev ?? 0) > 0
   }
 
-  /** Resolves when the copy has all that the session had at this call. */
+  /** Reads the chat's changes. Resolves when this copy has everything that the session had at the time of the call. */
   refresh(): Promise<void> {
     return (this.#nextRefresh ??= this.#change(async () => {
       this.#nextRefresh = undefined
@@ -65,7 +68,10 @@ export class Mirror {
     if (!this.link.exists) await this.#change(() => this.#read(true))
   }
 
-  /** Adds the output of a task. It resolves to false if the copy lacks what precedes it. */
+  /**
+   * Adds pushed chunks to the running answer. Resolves to false if this copy lacks the answer or earlier chunks, and so
+   * needs a refresh.
+   */
   addProgress({ number, at, chunks }: Progress): Promise<boolean> {
     return this.#change(async () => {
       const { last } = this
@@ -88,14 +94,19 @@ export class Mirror {
     })
   }
 
-  /** Loads the file of a placeholder, and resolves to its value. The messages that have it change. */
+  /**
+   * Downloads the file of a placeholder, updates the messages that refer to the file, and resolves to the file's value.
+   */
   async loadFile(placeholder: string): Promise<unknown> {
     const ref = this.#refs().find(other => placeholderOf(other) === placeholder)
     if (ref) await this.#loadAndShow(ref)
     return ref && this.files.valueOf(ref)
   }
 
-  /** Forgets all, because the session has ended, or may have gone back to an older state. */
+  /**
+   * Drops all messages and files from this copy. Call it when the session has ended, or may have been restored to an
+   * older state.
+   */
   forget(): Promise<void> {
     return this.#change(() => {
       this.transcripts = []
@@ -120,7 +131,10 @@ export class Mirror {
     this.#isLoaded = true
   }
 
-  /** Reports false if a message was added or removed between its queries. */
+  /**
+   * Tries once to bring this copy up to date. Resolves to false if the chat changed between the queries, so that the
+   * caller must retry.
+   */
   async #tryRead(open: boolean): Promise<boolean> {
     const snapshot = await this.link.reach(
       session => session.snapshot('status', { limit: this.options.pageSize }),
@@ -134,7 +148,8 @@ export class Mirror {
     const transcripts = listed.map(entry => known.get(entry.number) ?? this.#newTranscript(entry))
     const contents = await Promise.all(
       transcripts.map(async (transcript, i) => {
-        // Only the last message can grow, and a changed entry tells that it has been the last meanwhile.
+        // Skip messages that cannot have changed. Only the last message grows, but one whose entry has changed may have
+        // been the last meanwhile.
         const isFinal =
           transcript.message &&
           transcript !== this.last &&
@@ -148,7 +163,8 @@ export class Mirror {
     const status = contents.at(-1)
     if (status && !status.isLast) return false
     if ((transcripts.at(-1)?.length ?? 0) > (status?.length ?? Infinity)) {
-      // a full chat has lost the end of its answer
+      // The page has more chunks than the session, because a full chat could not store the end of the answer. Read the
+      // answer again.
       this.transcripts = this.transcripts.filter(transcript => transcript !== transcripts.at(-1))
       return false
     }
@@ -165,7 +181,7 @@ export class Mirror {
     return true
   }
 
-  /** Returns the latest entries, and before them those of the older messages that the copy has. */
+  /** Returns `latest`, preceded by the current entries of the older messages that the page has already loaded. */
   async #listKnown(latest: Entry[], hasRemovals: boolean): Promise<Entry[]> {
     const known = this.transcripts.map(transcript => transcript.entry)
     const last = latest[0]?.prev ?? 0
@@ -185,14 +201,18 @@ export class Mirror {
     return new Transcript(entry, this.files, { dataPartSchemas, messageMetadataSchema })
   }
 
-  /** Reads the rest of a message. `isNews` says that the page's callbacks learn of it. */
+  /**
+   * Reads the items that `transcript` lacks, and rebuilds its message. `isNews` is false when loading history, which
+   * does not trigger the page's callbacks.
+   */
   async #catchUp(transcript: Transcript, isNews: boolean): Promise<Content> {
     const { entry, items } = transcript
     const content = await readRest(this.link.session, entry.number, items.length, added =>
       transcript.add(items.length, added),
     )
     if (!isNews && !transcript.message) transcript.skipNews(content.running)
-    // A message is shown without its files only if their placeholders are URLs, and the AI SDK would not have waited for them either.
+    // Download files before the message is shown, except for data URLs, which can follow later. A new answer waits for
+    // those too, as with the AI SDK alone.
     const waitsForURLs = isNews && entry.role === 'assistant'
     const needed = items
       .slice(transcript.length)
@@ -219,7 +239,7 @@ export class Mirror {
     return [...this.transcripts.flatMap(transcript => transcript.refs), ...[...this.#queued.values()].flatMap(filesOf)]
   }
 
-  /** Forgets the files of messages that are gone. */
+  /** Evicts from the cache the files in `before` that no message refers to any more. */
   #settleFiles(before: readonly FileRef[]): void {
     const used = new Set(this.#refs().map(ref => ref.id))
     const unused = new Set(before.map(ref => ref.id).filter(id => !used.has(id)))

@@ -5,20 +5,26 @@ import type { FileCache } from './file-cache.js'
 import { hasCode, isAway, type Link } from './link.js'
 import type { Mirror } from './mirror.js'
 
-/** A message that the page shows, and that the chat is not known to have. It has what the page had seen when the user wrote it. */
+/**
+ * A message that the page shows, but that the session has not confirmed. `last` and `seen` record how much of the chat
+ * the page had when the user wrote the message.
+ */
 export interface Unsent extends Seen {
   message: UIMessage
   body: unknown
-  /** The number of the message that it replaces, with all later ones. */
+  /** For an edit: the number of the first message to replace. All later messages are replaced too. */
   replaces?: number | undefined
-  /** A message that is held was refused, or stopped, or put there by `setMessages`. It goes with the next request. */
+  /**
+   * A `held` message is not being sent: it was refused, stopped, or added by `setMessages`. It is sent with the next
+   * request.
+   */
   state: 'sending' | 'held'
   error?: Error | undefined
-  /** It is on its way to the queue. */
+  /** True if the message was sent during an answer, so that the page shows it in the queue. */
   isForQueue?: boolean
-  /** Ends its upload. */
+  /** Aborts the upload of the message's files. */
   sending?: AbortController
-  /** The files that were stored for it. */
+  /** The ids of the files that were uploaded for the message. */
   fileIds?: string[]
 }
 
@@ -32,7 +38,10 @@ export class Outbox {
     private readonly files: FileCache,
   ) {}
 
-  /** Forgets the messages that the mirror has. One that seemed to fail may have arrived. */
+  /**
+   * Removes the messages that have appeared in the chat or its queue. A message can arrive even though its request
+   * seemed to fail.
+   */
   reconcile(): void {
     const { transcripts, queue } = this.mirror
     const hasArrived = ({ message: { id }, last, replaces }: Unsent) =>
@@ -47,14 +56,16 @@ export class Outbox {
 
   /** Drops messages that the user has given up, with their files. */
   discard(items: readonly Unsent[]): void {
-    for (const item of items) item.sending?.abort() // only the last of the messages that go together has one
+    // Of several messages that are sent together, only the last has `sending`.
+    for (const item of items) item.sending?.abort()
     this.drop(items)
     this.files.discard(items.flatMap(item => item.fileIds?.splice(0) ?? []))
   }
 
   /**
-   * Sends a message after the held ones in `earlier`, as the AI SDK sends all messages of its page. One of those that the chat refuses
-   * again is left out, so that it does not block the chat, and `report` gets its error. It resolves to the number of the chat's last message.
+   * Sends the unsent messages in `earlier` and then `item`, just as the AI SDK sends all of a page's messages. If the
+   * session refuses an earlier message, that message is dropped so that it cannot block the chat, and `report` gets the
+   * error. Resolves to the number of the chat's last message.
    */
   async send(
     item: Unsent,
@@ -93,7 +104,8 @@ export class Outbox {
         })
       } catch (error) {
         if (!hasCode(error, 'unknown_file') || tries > 1) throw error
-        // The chat has deleted a file that had no message for an hour, or whose message was removed.
+        // The session has deleted a file, because it was unused for an hour or its message was removed. Upload the
+        // files again.
         this.files.forget(id => message.batonFiles!.some(ref => ref.id === id))
       }
     }

@@ -14,7 +14,9 @@ interface Pending {
   split?: Split<ToolResponse>
 }
 
-/** The approvals and results that a page has given, and that its chat does not have yet. They wait while the answer is running. */
+/**
+ * Holds a page's tool approvals and results until the session has them. They are not sent while the answer is running.
+ */
 export class Responses {
   #pending: Pending[] = []
 
@@ -24,7 +26,10 @@ export class Responses {
     private readonly files: FileCache,
   ) {}
 
-  /** Returns the next response to send. It forgets those that their calls no longer need. */
+  /**
+   * The next response to send, or undefined if none can be sent now. Drops responses that their tool calls no longer
+   * wait for.
+   */
   get next(): Pending | undefined {
     const { last, status } = this.mirror
     this.#pending = this.#pending.filter(({ transcript, at, response }) => {
@@ -34,7 +39,7 @@ export class Responses {
     return status.running ? undefined : this.#pending[0]
   }
 
-  /** Reports whether the answer will go on once the responses have arrived. */
+  /** Whether every waiting tool call has a response here, so that the answer will continue once they are sent. */
   get areComplete(): boolean {
     return this.next !== undefined && this.mirror.last!.calls.filter(isWaiting).every(call => this.has(call))
   }
@@ -43,7 +48,7 @@ export class Responses {
     return this.#pending.some(({ transcript, at }) => transcript === this.mirror.last && at === call.at)
   }
 
-  /** Adds a response to an open call of the last answer. The first one counts. */
+  /** Queues a response to an open tool call of the last answer. Further responses to the same call are ignored. */
   add(call: OpenCall, response: ToolResponse, body: unknown): void {
     if (!this.has(call)) this.#pending.push({ transcript: this.mirror.last!, at: call.at, response, body })
   }
@@ -53,8 +58,9 @@ export class Responses {
   }
 
   /**
-   * Handles a response that was refused, and reports whether the answer goes on nevertheless. It does after a result, because the model
-   * must learn that the tool has run.
+   * Handles a response that the session has refused. A tool result that cannot be stored is replaced by an error text,
+   * because the model must learn that the tool has run. Returns true in that case. Otherwise drops the response, and
+   * returns false.
    */
   fail(pending: Pending, error: Error): boolean {
     const { toolCallId, approved, errorText } = pending.response
@@ -73,7 +79,8 @@ export class Responses {
   async send(pending: Pending): Promise<void> {
     const { transcript, response, body } = pending
     if (!pending.split) {
-      const split = splitValue(response, 700 << 10) // the rest is for the body
+      // Leave room for `body` in the call's input.
+      const split = splitValue(response, 700 << 10)
       await this.files.store(split.files)
       pending.split = split
     }
@@ -85,11 +92,12 @@ export class Responses {
         body,
       })
     } catch (error) {
-      if (!hasCode(error, 'not_last', 'not_waiting')) throw error // another tab was first
+      // These two codes mean that another tab has already responded, or has sent a new message.
+      if (!hasCode(error, 'not_last', 'not_waiting')) throw error
     }
   }
 
-  /** Returns the last answer as it is with the responses. */
+  /** Returns the transcript's message with the unsent responses applied, so that the page shows them at once. */
   show(transcript: Transcript): UIMessage {
     const message = transcript.message!
     const pending = this.#pending.filter(other => other.transcript === transcript)

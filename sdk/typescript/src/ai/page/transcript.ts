@@ -5,11 +5,11 @@ import { type FileRef, filesOf, toPassiveURL, withFiles } from '../files.js'
 import { Fold, type Schemas } from '../fold.js'
 import type { FileCache } from './file-cache.js'
 
-/** What a page has of one stored message. */
+/** A page's copy of one stored message: its raw items, and the UIMessage that is built from them. */
 export class Transcript {
   /** The message, or the chunks of the answer. The array only grows. */
   readonly items: any[] = []
-  /** A new object after each change. It is undefined until the first `build`. */
+  /** The message built from `items`, as a new object after each change. Undefined until the first `build`. */
   message: UIMessage | undefined
   calls: readonly OpenCall[] = []
   /** Why the AI SDK has refused a chunk. */
@@ -30,7 +30,10 @@ export class Transcript {
     return this.items.flatMap(filesOf)
   }
 
-  /** The answer lacks its end, as after a restore, and is no import that is under way. */
+  /**
+   * Whether this is an answer without its final `finish` chunk, as after a restore. An answer that is being imported
+   * does not count.
+   */
   get isCut(): boolean {
     return this.entry.role === 'assistant' && !['finish', 'part'].includes(this.items.at(-1)?.type)
   }
@@ -42,7 +45,10 @@ export class Transcript {
     return true
   }
 
-  /** Makes the present chunks history, of which no callback is told. Those of a task that is still running stay news. */
+  /**
+   * Keeps the chunks loaded so far from being passed to the page's callbacks. With `isRunning`, those since the last
+   * `start` chunk are still passed.
+   */
   skipNews(isRunning: boolean): void {
     this.#reported = isRunning ? this.items.findLastIndex(chunk => chunk.type === 'start') : this.items.length
   }
@@ -59,7 +65,10 @@ export class Transcript {
     return this.#withFiles(this.items[index])
   }
 
-  /** Brings `message` up to date. With `anew` it also does so for the earlier items, whose files have arrived. */
+  /**
+   * Applies new items to `message`. With `anew`, rebuilds the message from all items, as is needed after a file has
+   * been downloaded.
+   */
   async build(anew = false): Promise<void> {
     const added: Chunk[] = this.items.slice(this.length)
     if (this.items.length === 0 || (added.length === 0 && !anew)) return
@@ -72,7 +81,8 @@ export class Transcript {
   }
 
   async #foldIn(added: readonly Chunk[], anew: boolean): Promise<void> {
-    // As with a stored history without Baton, the page's schemas only check what it sees arrive.
+    // Validate only newly arriving chunks with the page's schemas. The AI SDK does not validate a loaded history
+    // either.
     const schemas = this.#reported < this.items.length && !this.foldError ? this.schemas : undefined
     const isFirst = !this.#fold || anew
     const fold = (this.#fold = isFirst ? new Fold(this.entry.id, schemas) : this.#fold!)
@@ -87,7 +97,7 @@ export class Transcript {
   }
 }
 
-/** Returns a copy of a message for the page, in which no file is active content. */
+/** Returns a copy of a message for display, with file URLs that cannot run scripts; see `toPassiveURL`. */
 export function toShown(message: UIMessage): UIMessage {
   const parts = message.parts.map(part =>
     part.type === 'file' || part.type === 'reasoning-file' ? { ...part, url: toPassiveURL(part.url) } : { ...part },

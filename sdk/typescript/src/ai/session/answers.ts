@@ -1,4 +1,4 @@
-// Begins and ends answers. A chat has one at a time, which the task `answer` writes.
+// Starts and ends answers. A chat runs at most one answer at a time, in the task `answer`.
 import { generateId } from 'ai'
 import { abandon, isWaiting } from '../calls.js'
 import type { Chunk } from '../chunks.js'
@@ -20,7 +20,7 @@ export async function addAnswer(tx: ChatTx, identity: string, body: unknown): Pr
   startTask(tx, identity, body)
 }
 
-/** Lets the last answer go on. The chunk `start` tells the task where its own chunks begin. */
+/** Starts a new task that continues the last answer. A `start` chunk marks where that task's chunks begin. */
 export async function resumeAnswer(tx: ChatTx, body: unknown): Promise<void> {
   await addChunks(tx, [{ type: 'start' }])
   tx.state.resumedAt = tx.state.length
@@ -34,13 +34,13 @@ function startTask(tx: ChatTx, identity: string, body: unknown): void {
   tx.startTask('answer', identity)
 }
 
-/** Ends the open tool calls of the last answer, which is not running. */
+/** Ends the open tool calls of the last answer with an error or a denial. The answer must not be running. */
 export async function abandonCalls(tx: ChatTx): Promise<void> {
   const results = abandon(tx.state.openCalls)
   if (results.length > 0) await addChunks(tx, [...results, { type: 'finish' }])
 }
 
-/** Records that the task has ended, with the text of its error or with null. */
+/** Records that the answer's task has ended. `error` is the error text, or null after success. */
 export async function endAnswer(tx: ChatTx, error: string | null): Promise<void> {
   const { last, length } = tx.state
   const [lastChunk] = (await readContent(tx, last, length - 1)).items
@@ -49,12 +49,12 @@ export async function endAnswer(tx: ChatTx, error: string | null): Promise<void>
   tx.state.error = error
 }
 
-/** Notes that the last answer has ended, without adding to the history, which may have no room. */
+/** Records in the state that the last answer has ended. Stores no `finish` chunk yet, because the chat may be full. */
 export function deferEnd({ state }: ChatTx): void {
   state.unstoredEndAt = `${state.last}:${state.length}`
 }
 
-/** Stores the end that `deferEnd` has put off, if there is one. It must precede whatever lets the answer go on. */
+/** Stores the final chunks that `deferEnd` has postponed, if any. Call it before anything that continues the answer. */
 export async function storeDeferredEnd(tx: ChatTx): Promise<void> {
   const { state } = tx
   if (state.unstoredEndAt !== `${state.last}:${state.length}`) return
@@ -62,7 +62,10 @@ export async function storeDeferredEnd(tx: ChatTx): Promise<void> {
   await addChunks(tx, [...abandon(state.openCalls), { type: 'finish', isAbort: true }])
 }
 
-/** Keeps what the task has emitted and not saved. No call stays open, because a page could give any result to those of the app's tools. */
+/**
+ * Ends an interrupted answer: stores the chunks that its task has emitted but not saved, and then `finish`. All open
+ * tool calls are ended, because a page could otherwise forge results for the app's tools.
+ */
 export async function cutAnswer(tx: ChatTx, finish: Chunk): Promise<void> {
   await addChunks(tx, await readTail(tx.output('answer'), tx.state.length))
   await addChunks(tx, [...abandon(tx.state.openCalls), finish])
@@ -75,7 +78,7 @@ export async function serveQueue(tx: ChatTx): Promise<void> {
   await planSweep(tx)
 }
 
-/** Is `serveQueue`, unless the last answer waits for an approval or for a tool of the page. */
+/** Calls `serveQueue`, unless the last answer waits for an approval or a tool result from a page. */
 export async function serveQueueUnlessWaiting(tx: ChatTx): Promise<void> {
   if (!tx.state.openCalls.some(isWaiting)) await serveQueue(tx)
 }

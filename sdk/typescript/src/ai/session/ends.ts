@@ -1,8 +1,9 @@
-// Tells the app of the end of each run of the task `answer`. Whatever cancels that task must do so here.
+// Calls the app's `onAnswerEnd` whenever the task `answer` ends. Code that cancels the task must go through this
+// module.
 import { generateId, type LanguageModelUsage } from 'ai'
 import type { ChatTx, StepUsage } from './schema.js'
 
-/** The tokens of some steps of the model. A count that the provider does not report is 0. */
+/** Token counts, summed over steps of the model. A count that the provider does not report is 0. */
 export interface Usage {
   inputTokens: number
   inputTokenDetails: { noCacheTokens: number; cacheReadTokens: number; cacheWriteTokens: number }
@@ -12,15 +13,21 @@ export interface Usage {
 }
 
 export interface AnswerEnd {
-  /** The id of the answer's message. An answer that goes on, as after an approval, ends again with the same id. */
+  /** The id of the answer's message. An answer that continues, as after an approval, ends again with the same id. */
   id: string
-  /** The user who has asked, or the empty string. */
+  /** The user who requested the answer, or the empty string. */
   identity: string
-  /** An answer is `waiting` for an approval or a page's tool. It is also `stopped` if a user removes or replaces it. */
+  /**
+   * How the answer has ended. `waiting` means that it needs an approval or a tool result from a page. `stopped`
+   * includes answers that a user removed or replaced.
+   */
   outcome: 'finished' | 'waiting' | 'stopped' | 'failed'
   /** The text that pages show for an answer that has failed. */
   error?: string | undefined
-  /** The sum of the steps that the model has finished since the last end, also of those that a crash has taken back. */
+  /**
+   * The tokens of the model steps finished since the previous `onAnswerEnd`, including steps whose output was discarded
+   * after a crash.
+   */
   usage: Usage
 }
 
@@ -36,20 +43,26 @@ export class Ends {
     return wasRunning
   }
 
-  /** Runs the hook in this transaction. */
+  /** Runs `onAnswerEnd` in this transaction. */
   async report(tx: ChatTx, outcome: AnswerEnd['outcome']): Promise<void> {
     const end = await takeEnd(tx, outcome)
     await this.hook?.(tx, end)
   }
 
-  /** Leaves the hook to the alarm `answerEnd`, because this transaction must succeed even if the hook cannot. */
+  /**
+   * Runs `onAnswerEnd` later, from the alarm `answerEnd`. Use it in transactions that must commit even if the hook
+   * fails.
+   */
   async reportLater(tx: ChatTx, outcome: AnswerEnd['outcome']): Promise<void> {
     const end = await takeEnd(tx, outcome)
     if (this.hook) tx.setAlarm('answerEnd', { afterMs: 0, key: generateId(), input: end })
   }
 }
 
-/** Describes the end of the last answer, and takes its usage out of the state. */
+/**
+ * Returns the argument of `onAnswerEnd` for the last answer, and clears the token usage in the state, so that it is
+ * reported once.
+ */
 async function takeEnd(tx: ChatTx, outcome: AnswerEnd['outcome']): Promise<AnswerEnd> {
   const { last, asker, error, stepUsages } = tx.state
   const { id } = (await tx.messages.get(last))!

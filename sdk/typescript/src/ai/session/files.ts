@@ -1,4 +1,4 @@
-// The files of a chat. A file is loose while no message has it, and is then deleted.
+// Stores the files of a chat. A file that no message refers to is called loose, and is eventually deleted.
 import { AppError } from '../../index.js'
 import {
   checkFiles,
@@ -12,13 +12,13 @@ import {
 } from '../files.js'
 import type { ChatReaders, ChatTx, Owner } from './schema.js'
 
-/** How long a file may wait for its message. */
+/** How long an uploaded file is kept before a message must refer to it. */
 export const looseMs = 3_600_000
 const looseMax = 256
 
 const pieceKey = (id: string, index: number) => `${id}:${index}`
 
-/** Stores the next piece of a file. It ignores a piece that it has. */
+/** Stores the next piece of a file. A piece that is already stored is ignored. */
 export async function addPiece(tx: ChatTx, piece: Piece): Promise<void> {
   const { id, size, index, base64 } = piece ?? {}
   const bytes = Buffer.from(String(base64), 'base64')
@@ -48,7 +48,7 @@ export function readPieceBytes(files: ChatReaders, id: string, index: number): P
   return files.filePieces.get(pieceKey(id, index))
 }
 
-/** Resolves to the base64 of a piece. */
+/** Resolves to one piece of a file as base64, or to undefined if the piece does not exist. */
 export async function readPiece(files: ChatReaders, id: string, index: number): Promise<string | undefined> {
   const bytes = await readPieceBytes(files, id, index)
   return bytes && Buffer.from(bytes).toString('base64')
@@ -85,14 +85,17 @@ export async function releaseFiles(tx: ChatTx, items: readonly HasFiles[], owner
   }
 }
 
-/** Makes files due for deletion, unless a message has them. */
+/** Marks files for deletion by the next sweep, except those that a message refers to. */
 export async function discardFiles(tx: ChatTx, ids: readonly string[]): Promise<void> {
   if (!Array.isArray(ids) || ids.length > looseMax)
     throw new AppError('bad_payload', `pass the ids of up to ${looseMax} files`)
   for (const id of ids) if ((await tx.looseFiles.get(String(id))) !== undefined) tx.looseFiles.set(id, 0)
 }
 
-/** Deletes the last piece of a loose file, and with its first piece the file. It reports whether the file is gone. */
+/**
+ * Deletes the last remaining piece of an unused file. If no piece is left, also deletes the file's record, and resolves
+ * to true.
+ */
 export async function deletePiece(tx: ChatTx, id: string): Promise<boolean> {
   const record = (await tx.fileRecords.get(id))!
   const pieces = record.pieces - 1

@@ -14,7 +14,7 @@ export function titleOf({ parts }: UIMessage): string {
   return [...text.slice(0, 160)].slice(0, 80).join('')
 }
 
-/** Adds a message to the end of the chain. `first` is the whole message, or the first chunk of an answer. */
+/** Appends a message to the history. `first` is the whole message, or the first chunk of an answer. */
 export async function addMessage(
   tx: ChatTx,
   id: string,
@@ -45,7 +45,7 @@ async function addContent(tx: ChatTx, items: readonly HasFiles[]): Promise<void>
   tx.content.set(contentKey(tx.state.last, tx.state.length), [...items])
 }
 
-/** Adds to the last answer. */
+/** Appends chunks to the last answer, and updates the list of open tool calls. */
 export async function addChunks(tx: ChatTx, chunks: readonly Chunk[]): Promise<void> {
   if (chunks.length === 0) return
   const calls = trackAll(tx.state.openCalls, chunks, tx.state.length)
@@ -53,7 +53,10 @@ export async function addChunks(tx: ChatTx, chunks: readonly Chunk[]): Promise<v
   tx.state.openCalls = calls
 }
 
-/** Reports whether the chain has the message with a number, or had it and its content is deleted. */
+/**
+ * Reports whether the content stored for a message number may be returned. False for a removed message whose content is
+ * not deleted yet.
+ */
 export function mayRead({ state }: ChatView, number: number): boolean {
   return number >= 1 && number <= state.last && !state.removed.some(([from, to]) => from <= number && number <= to)
 }
@@ -93,7 +96,10 @@ export async function readContent(
   return { items: items.slice(items.length - (end - from)), more }
 }
 
-/** Returns the chunks from the index `from` on that the task has emitted. It reads only the end of the output. */
+/**
+ * Returns the answer's chunks from the index `from` on, as found in its task's output. Reads the output backwards, only
+ * as far as needed.
+ */
 export async function readTail(output: ListReader<TaskOutput>, from: number): Promise<Chunk[]> {
   let tail: Chunk[] = []
   let tailAt: number | undefined
@@ -105,8 +111,10 @@ export async function readTail(output: ListReader<TaskOutput>, from: number): Pr
     } of page.items) {
       const progress: Progress | undefined = value
       before = number
-      if (!progress) continue // a later attempt has begun, and has saved the chunks before it
-      if (progress.at + progress.chunks.length !== tailAt) tail = [] // the chunks in between were not saved
+      // An empty output marks the start of another attempt, which saves the chunks emitted before it.
+      if (!progress) continue
+      // The chunks between this output and `tail` were never saved, so drop those after the gap.
+      if (progress.at + progress.chunks.length !== tailAt) tail = []
       tailAt = progress.at
       tail = [...progress.chunks.slice(Math.max(0, from - progress.at)), ...tail]
       if (progress.at <= from) return tail

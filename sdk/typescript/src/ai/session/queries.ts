@@ -7,7 +7,10 @@ import { isQueued } from './queue.js'
 import type { ChatView } from './schema.js'
 
 const entriesMax = 1000
-/** A reply has room for the end of the output only beside a page that is shorter than this. */
+/**
+ * If the JSON of the stored chunks is longer than this, a reply of `content` has no room for a running answer's unsaved
+ * chunks.
+ */
 const pageLengthMax = 200 << 10
 
 export const queries = {
@@ -49,7 +52,7 @@ export const queries = {
     return (await view.queued.get(id))?.message
   },
 
-  /** Returns a piece of a file as base64, if a message has the file. */
+  /** Returns a piece of a file as base64, if a stored or queued message refers to the file. */
   async file(view: ChatView, { id, index }: { id: string; index: number }): Promise<string | undefined> {
     for (const owner of (await view.fileRecords.get(id))?.owners ?? []) {
       if (typeof owner === 'string' ? isQueued(view, owner) : mayRead(view, owner)) return readPiece(view, id, index)

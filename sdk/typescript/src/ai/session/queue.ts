@@ -5,7 +5,10 @@ import { bytesOf } from '../files.js'
 import { attachFiles, releaseFiles } from './files.js'
 import type { ChatTx, Submission } from './schema.js'
 
-/** The bounds of a queue, and of one user's share of it. One handler can move a whole queue into the history. */
+/**
+ * The limits of the queue, in total and for each user. They are low enough that one handler can move the whole queue
+ * into the history.
+ */
 const messagesMax = 32
 const bytesMax = 2 << 20
 const userMessagesMax = 8
@@ -27,12 +30,16 @@ export async function enqueue(tx: ChatTx, submission: Submission): Promise<void>
     throw new AppError('queue_full', 'too many messages wait for their answers: send this one again later')
   }
   await attachFiles(tx, [message], message.id)
-  // A back end is no member, and no user's measures apply to it.
+  // Record the sender's access, so that `dequeue` notices a revocation. A back end is not a member, and needs no such
+  // check.
   tx.queued.set(message.id, { ...submission, access: tx.member && (await markAccess(tx, identity)) })
   tx.state.queue = queue
 }
 
-/** Takes a message out of the queue. Its files are loose unless the handler adds it to the history. */
+/**
+ * Removes a message from the queue, and returns it. Its files will be deleted unless the caller adds the message to the
+ * history.
+ */
 export async function unqueue(tx: ChatTx, id: string) {
   const submission = (await tx.queued.get(id))!
   await releaseFiles(tx, [submission.message], id)

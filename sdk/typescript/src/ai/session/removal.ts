@@ -4,7 +4,7 @@ import type { Entry } from '../chunks.js'
 import { changeEntry, contentKey, entriesBack, titleOf } from './history.js'
 import type { ChatTx } from './schema.js'
 
-/** A message is looked for among so many. */
+/** How many of the latest messages are searched for a message to change or remove. */
 const searchMax = 4000
 
 /** Yields the entries from the last to the first. It throws `too_old` beyond the latest 4,000. */
@@ -25,7 +25,8 @@ export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
   const { state } = tx
   await noteRemoval(tx, first, state.last)
   state.last = first.prev
-  state.length = 0 // the call `continue` learns the length from its page
+  // The length of the new last message is unknown here. The call `continue` gets it from the page.
+  state.length = 0
   state.resumedAt = 0
   state.body = null
   state.error = null
@@ -53,7 +54,10 @@ export async function removeMessages(tx: ChatTx, ids: ReadonlySet<string>): Prom
   }
 }
 
-/** Records that the messages from `first` up to the number `to` are removed. A title that one of them has given goes with it. */
+/**
+ * Records that the messages from `first` to the number `to` are removed. Clears the chat's title if it was taken from
+ * one of them.
+ */
 async function noteRemoval(tx: ChatTx, first: Entry, to: number): Promise<void> {
   const { state } = tx
   if (first.number <= state.titleFrom && state.titleFrom <= to) {
@@ -65,8 +69,8 @@ async function noteRemoval(tx: ChatTx, first: Entry, to: number): Promise<void> 
 }
 
 /**
- * Removes all messages, files and the queue at once. No answer may be running. The numbers of messages go on, because pages know
- * messages by them.
+ * Removes all messages, files and the queue at once. No answer may be running. Message numbers are not reused, because
+ * pages identify messages by number.
  */
 export async function removeAll(tx: ChatTx): Promise<void> {
   tx.cancelAlarm('sweep')

@@ -23,32 +23,41 @@ import { findEntry, removeAll, removeFrom, removeMessages, searchBack } from './
 import type { ChatTx } from './schema.js'
 import { planSweep, sweep } from './sweep.js'
 
-/** What a user asks of a chat. `body` comes from the page, and nothing has checked it. */
+/** A user's request to a chat, as the app's hook gets it. `body` comes from the page, and is not validated. */
 export type UserRequest =
   /** A new message, or one that replaces an earlier one. A large file has a placeholder as its URL. */
   | { type: 'send' | 'edit'; message: UIMessage; body: any }
-  /** The model is asked without a new message: anew, for more, or after an approval or the result of a page's tool. */
+  /**
+   * A request without a new message: to write an answer again, to extend it, or to add an approval or a tool result to
+   * it.
+   */
   | { type: 'regenerate' | 'continue' | 'respond'; body: any }
   | { type: 'remove'; ids: string[] }
   | { type: 'clear' }
 
 export type RequestHook = (tx: ChatTx, request: UserRequest) => unknown
 
-/** How much of the chat a page has: the number of the last message, and how many items of it. */
+/**
+ * How much of the chat a page has: `last` is the number of its last message, and `seen` counts the items that it has of
+ * that message.
+ */
 export interface Seen {
   last: number
   seen?: number | undefined
 }
 
 export interface SubmitInput extends Partial<Seen> {
-  /** With `last`, it is an edit. */
+  /** The user's message. If `last` is set, this is an edit, which replaces stored messages. */
   message: UIMessage & HasFiles
   /** The id of the first message that an edit replaces. The default is the id of `message`. */
   replaces?: string | undefined
   body?: unknown
-  /** The default is true. */
+  /** Whether the model should answer the message. The default is true. */
   needsAnswer?: boolean
-  /** The user has written it while the answer seemed to go on. So it waits for open calls, and does not end them. */
+  /**
+   * True if the page still showed a running answer when the user sent the message. The message then waits in the queue
+   * for open tool calls, instead of ending them.
+   */
   waits?: boolean | undefined
 }
 
@@ -56,7 +65,10 @@ export interface SubmitInput extends Partial<Seen> {
 export interface StartInput {
   /** The text of a message with the role user, which the model answers. Without it, the model gets the chat as it is. */
   text?: string
-  /** The metadata of that message, with which a page can tell it from those that its user has written. */
+  /**
+   * The metadata of the message made from `text`. A page can use it to tell that message from those that its user
+   * wrote.
+   */
   metadata?: unknown
   /** The `body` and the `identity` that the chat's function gets. The default identity is that of the caller. */
   body?: unknown
@@ -74,13 +86,16 @@ export interface RespondInput {
 export interface StopInput {
   number?: number | undefined
   next?: string | undefined
-  /** Asks to store the end of the answer later, as a full chat needs. Nothing checks that, so the answer must end all the same. */
+  /**
+   * Postpones storing the answer's final chunks, because the chat is full. The session cannot verify this claim, so the
+   * answer must end either way.
+   */
   isFull?: boolean
 }
 
 const bodyBytesMax = 256 << 10
 const removedIdsMax = 1000
-/** A message that is sent again is recognized among so many. */
+/** How many of the latest messages are searched to detect a message that is sent twice. */
 const repeatSearchMax = 100
 
 export class Requests {
@@ -113,7 +128,10 @@ export class Requests {
     return this.#finish(tx, { type: last === undefined ? 'send' : 'edit', message, body })
   }
 
-  /** Starts an answer that no page has asked for. Its message waits for a running answer, and for the user's open approvals. */
+  /**
+   * Starts an answer on behalf of the app. With `text`, the new message is queued behind a running answer or one that
+   * waits for the user.
+   */
   async startAnswer(tx: ChatTx, input?: StartInput | null): Promise<number> {
     const { text, metadata, body, identity = tx.identity } = input ?? {}
     if (typeof identity !== 'string') throw new AppError('bad_payload', 'identity is the name of a user')
@@ -145,9 +163,12 @@ export class Requests {
     return this.#finish(tx, { type: 'regenerate', body })
   }
 
-  /** Lets the model add to the last answer. `seen` is the number of its chunks, so a second request for the same does nothing. */
+  /**
+   * Lets the model extend the last answer. Does nothing unless `seen` is the answer's current number of chunks, so a
+   * repeated request is harmless.
+   */
   async continue(tx: ChatTx, { id, seen, body }: { id: string; seen: number; body?: unknown }): Promise<number> {
-    // The text '5' would find the same content as 5, and then count as another length.
+    // Refuse a string such as '5', which would find the same content as 5, but not equal `state.length`.
     if (!Number.isSafeInteger(seen)) throw new AppError('bad_payload', 'seen is the number of chunks that the page has')
     const { last } = tx.state
     const entry = await readLastAnswer(tx, id)
@@ -155,7 +176,7 @@ export class Requests {
       (await tx.content.get(contentKey(last, seen))) && (await readContent(tx, last, seen)).items.length === 0
     if (tx.task('answer') || !isWhole) return last
     if (tx.state.length !== seen) {
-      // the messages after this one were removed
+      // The messages after this answer were removed, which has reset `state.length`.
       tx.state.length = seen
       tx.state.openCalls = []
     }
@@ -166,13 +187,16 @@ export class Requests {
     return this.#finish(tx, { type: 'continue', body })
   }
 
-  /** Adds approvals and results of tools to the last answer, which goes on once it has all. The first response to a call counts. */
+  /**
+   * Adds tool approvals and results to the last answer, which continues once no tool call is waiting. Only the first
+   * response to each call counts.
+   */
   async respond(tx: ChatTx, { id, seen, responses, body }: RespondInput): Promise<number> {
     const { last, length } = tx.state
     await readLastAnswer(tx, id)
     if (tx.task('answer')) return last
     await storeDeferredEnd(tx)
-    // A call that the page has not seen may have the id of one that it has.
+    // Skip tool calls that the page has not seen, because they may reuse the id of the call that the page responds to.
     const chunks = tx.state.openCalls
       .filter(call => call.at < seen)
       .flatMap((call): Chunk[] => {
@@ -193,7 +217,10 @@ export class Requests {
     return this.#finish(tx, { type: 'respond', body })
   }
 
-  /** Stops the answer with a number, or else the running one, and goes on with the queue. `next` is the queued message to take first. */
+  /**
+   * Stops the running answer, and continues with the queue. Does nothing if `input.number` is set and is not the last
+   * message. `input.next` is the id of the queued message to take first.
+   */
   async stop(tx: ChatTx, input?: StopInput | null): Promise<number> {
     const { last, queue } = tx.state
     if ((input?.number ?? last) !== last) return last
@@ -214,7 +241,10 @@ export class Requests {
     return tx.state.last
   }
 
-  /** Removes messages from the history and from the queue. With `last`, it does so only if the page has seen all. */
+  /**
+   * Removes messages from the history and from the queue. With `last`, throws `chat_changed` unless the page is up to
+   * date.
+   */
   async remove(tx: ChatTx, { ids, last, seen }: Partial<Seen> & { ids: string[] }): Promise<number> {
     if (!Array.isArray(ids) || ids.length > removedIdsMax)
       throw new AppError('bad_payload', `ids is a list of up to ${removedIdsMax} ids of messages`)
@@ -230,7 +260,10 @@ export class Requests {
     return this.#finish(tx, { type: 'remove', ids })
   }
 
-  /** Removes all messages. A page passes what it has seen, with the ids in the queue. */
+  /**
+   * Removes all messages. With `seen`, throws `chat_changed` if the history or the queue has messages that the page has
+   * not seen.
+   */
   async clear(tx: ChatTx, seen?: (Seen & { queue: string[] }) | null): Promise<number> {
     if (seen && !(hasSeenAll(tx, seen) && tx.state.queue.every(({ id }) => seen.queue?.includes(id))))
       throw chatChanged()
@@ -239,7 +272,10 @@ export class Requests {
     return this.#finish(tx, { type: 'clear' })
   }
 
-  /** The hook comes last, so that it sees the result. If it throws, nothing is changed. */
+  /**
+   * Completes a request: notifies pages, and runs the app's hook, which so sees the request's effects. If the hook
+   * throws, the request is rolled back.
+   */
   async #finish(tx: ChatTx, request: UserRequest): Promise<number> {
     tx.push('changed')
     await this.hook?.(tx, request)
@@ -319,7 +355,10 @@ function chatChanged(): AppError {
   )
 }
 
-/** Resolves to the entry of a message, if the page has seen all that was asked for after it. */
+/**
+ * Resolves to the entry of the message `id`. Throws `chat_changed` if the message is gone, or the page is not up to
+ * date.
+ */
 async function findSeen(tx: ChatTx, id: string, seen: Seen): Promise<Entry> {
   const entry = hasSeenAll(tx, seen) ? await findEntry(tx, id) : undefined
   if (!entry) throw chatChanged()

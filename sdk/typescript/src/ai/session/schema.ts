@@ -6,7 +6,7 @@ import type { OpenCall } from '../calls.js'
 import type { Entry } from '../chunks.js'
 import type { HasFiles } from '../files.js'
 
-/** What has a file: the number of a message, or the id of one in the queue. */
+/** A message that refers to a file: its number if it is in the history, or its id if it is queued. */
 export type Owner = number | string
 
 export interface FileRecord {
@@ -16,54 +16,61 @@ export interface FileRecord {
   owners: Owner[]
 }
 
-/** A user's message with what its answer needs. */
+/** A user's message, with the sender and the request body that are needed to answer it. */
 export interface Submission {
   message: UIMessage & HasFiles
   identity: string
   body: unknown
-  /** It is false for a message that only goes ahead of another. */
+  /**
+   * Whether the model should answer the message. False for all but the last of several messages that are sent together.
+   */
   needsAnswer: boolean
 }
 
-/** What one response of the model has used. `step` counts the steps of a task from 0, and repeats if a step is written again. */
+/**
+ * The token usage of one model response. `step` counts a task's steps from 0. A retried step has the same number again.
+ */
 export interface StepUsage {
   step: number
   usage: LanguageModelUsage
 }
 
 export const collections = {
-  /** The messages form a chain in this list, by `prev`. */
+  /** The metadata of the messages. Each links to its predecessor by `prev`, which skips removed messages. */
   messages: list<Omit<Entry, 'number'>>(),
   /** Has the content of each message in pieces. A key has the message's number, and the index at which the piece ends. */
   content: map<any[]>(),
   queued: map<Submission & { access: AccessMark | undefined }>(),
   fileRecords: map<FileRecord>(),
   filePieces: map.ofBytes(),
-  /** Has the files without an owner, each with the Unix time in milliseconds from which it may be deleted. */
+  /** The files that no message refers to, each with the time from which it may be deleted, in Unix milliseconds. */
   looseFiles: map<number>(),
 }
 
 export const state = {
-  /** The beginning of the first message, unless a handler has changed it. */
+  /** The chat's title: the beginning of the first user message, unless a handler has changed it. */
   title: '',
-  /** The number of the message that has given the title. */
+  /** The number of the message from which the title was taken. */
   titleFrom: 0,
   /** The number of the last message, and how many chunks of it are in `content`. */
   last: 0,
   length: 0,
   /** The tool calls of the last message that have no result. */
   openCalls: [] as readonly OpenCall[],
-  /** The number of chunks that the last answer had when it last went on, after responses or to continue. */
+  /** How many chunks the last answer had when it was last resumed by `respond` or `continue`, or 0. */
   resumedAt: 0,
-  /** The `last` and `length` of an answer that has ended without storing its end. Its open calls must neither run nor get a response. */
+  /**
+   * Identifies, as `last:length`, an answer that has ended without storing its final chunks. Its open tool calls must
+   * neither run nor accept a response.
+   */
   unstoredEndAt: '',
-  /** Who has made the last request for an answer, and its `body`. */
+  /** The identity of the user who last requested an answer, and the `body` of that request. */
   asker: '',
   body: null as unknown,
   error: null as string | null,
-  /** The responses of the model that no end of an answer has reported yet. */
+  /** The token usage of the model responses that have not been reported to `onAnswerEnd` yet. */
   stepUsages: [] as StepUsage[],
-  /** The messages that wait for their turn. */
+  /** The user messages that are queued behind the current answer. Their content is in the collection `queued`. */
   queue: [] as { id: string; identity: string; bytes: number }[],
   /** The ranges of removed messages whose content has yet to be deleted. They include both ends. */
   removed: [] as [from: number, to: number][],

@@ -1,11 +1,15 @@
-// Deletes the content of removed messages, and loose files. One handler can delete only so much, so an alarm goes on with the rest.
+// Deletes the content of removed messages, and unused files. One handler can delete only a limited amount, so an alarm
+// continues with the rest.
 import { bytesOf, filesOf, pieceBytes } from '../files.js'
 import { deletePiece, looseMs, releaseFiles } from './files.js'
 import type { ChatTx } from './schema.js'
 
-/** The work of one run, in bytes. A node counts deleted items as read, and lets a run read 16 MiB and change 4,096 items. */
+/**
+ * How many bytes one sweep may delete. A node counts deleted items as read, and lets a handler read 16 MiB and change
+ * 4,096 items.
+ */
 const budgetBytes = 4 << 20
-/** What a read or a change counts as, beside its bytes. */
+/** The fixed cost that each read or change takes from a sweep's budget, in addition to the size of its data. */
 const operationBytes = 8 << 10
 /**
  * While messages wait behind a running answer, the alarm checks the queue at this interval. An answer of a full chat can end
@@ -25,7 +29,7 @@ class Budget {
   }
 }
 
-/** Does a bounded part of the work, and sets the alarm `sweep` for the rest. */
+/** Deletes removed content and unused files up to `budgetBytes`, and sets the alarm `sweep` for the rest. */
 export async function sweep(tx: ChatTx): Promise<void> {
   const budget = new Budget()
   await deleteContent(tx, budget)
@@ -34,7 +38,7 @@ export async function sweep(tx: ChatTx): Promise<void> {
   else await planSweep(tx)
 }
 
-/** Sets the alarm `sweep` for the next work, if there is any. */
+/** Sets the alarm `sweep` for the next deletion or check of the queue, or cancels the alarm if neither is needed. */
 export async function planSweep(tx: ChatTx): Promise<void> {
   const { removed, queue } = tx.state
   const dues = (await tx.looseFiles.read()).items.map(item => item.value - Date.now())

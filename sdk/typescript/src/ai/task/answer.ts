@@ -21,14 +21,20 @@ import { Recorder } from './recorder.js'
 import { countRewinds, endOpenParts, findFinish, keep, type Kept, ownChunks, partsOfTools } from './resume.js'
 import { StepBudget } from './steps.js'
 
-/** Options of `streamText`. Pass all of them on: `streamText({ ...turn, model, tools })`. If you set one of the callbacks, await this one in it. */
+/**
+ * Options for `streamText`. Pass all of them on: `streamText({ ...turn, model, tools })`. If you override one of the
+ * callbacks, call and await the original in yours.
+ */
 export interface Turn {
   messages: ModelMessage[]
-  /** Aborts when the user stops the answer, or the app has lost it. */
+  /** Aborts when the user stops the answer, or when this app may no longer run the answer's task. */
   abortSignal: AbortSignal
   /** The `stopWhen` of `defineChat`, if it has one. */
   stopWhen?: StopCondition<any, any>
-  /** Notes which tools run in pages. After a crash it keeps the model from a step that it would not have taken. */
+  /**
+   * Records which tools run in pages. After a crash, it also prevents a model step that would not have happened without
+   * the crash.
+   */
   onStepStart(event: { tools: any }): Promise<void>
   /** Makes a tool call durable before it runs. */
   onToolExecutionStart(event: {
@@ -39,7 +45,10 @@ export interface Turn {
   onToolExecutionEnd(event: ExecutionEnd): void
   /** Saves the usage of a step for `onAnswerEnd`. */
   onLanguageModelCallEnd(event: { usage: LanguageModelUsage }): void
-  /** Is set if the answer goes on with calls of an earlier run, and puts those calls into the stream. You may replace it. */
+  /**
+   * Set if the answer resumes tool calls of an earlier run. The transform repeats those calls at the start of the
+   * stream. You may replace it.
+   */
   experimental_transform?: () => TransformStream
 }
 
@@ -49,11 +58,11 @@ export interface ChatRequest<S = {}> {
   session: string
   /** The user who has sent the message, or whose approval or result lets the answer go on. It may be empty. */
   identity: string
-  /** The `body` that the page has passed to `sendMessage`. Nothing has checked it. */
+  /** The `body` that the page passed to `sendMessage`. It is not validated. */
   body: any
   /** The messages of `turn` as pages have them, with their metadata and data parts. The last one is the answer so far. */
   messages: UIMessage[]
-  /** The chat's title and your own fields, as they were when the function was called. */
+  /** The chat's title and your own state fields, as they were when the chat's function was called. */
   state: S
   /** Runs one of your handlers of the chat, also an internal one. See a task's `call`. */
   call(name: string, input?: unknown): Promise<any>
@@ -76,10 +85,13 @@ interface AnswerOptions {
 
 export type AnswerTask = TaskContext<any, typeof state, typeof collections>
 
-/** A step whose response breaks is asked for so many times. */
+/** How often a step is attempted in all if the model's response keeps being cut off. */
 const triesMax = 3
 
-/** Runs one attempt. It resolves to the text of the model's error, or to null. */
+/**
+ * Runs one attempt of the task that writes an answer. Resolves to the text of the model's error, or to null after
+ * success.
+ */
 export async function writeAnswer(task: AnswerTask, identity: string, options: AnswerOptions): Promise<string | null> {
   const deadline = performance.now() + options.timeoutMs
   const { material, lease } = await awaitBudget(task, identity, options)
@@ -90,7 +102,10 @@ export async function writeAnswer(task: AnswerTask, identity: string, options: A
   }
 }
 
-/** Waits for the memory of the prompt, for up to the answer's time limit. Each chat without a user counts as a user. */
+/**
+ * Reserves memory for the prompt and reads its messages. Throws `app_busy` after waiting for `timeoutMs`. Memory is
+ * shared fairly among users, and a chat without a user gets its own share.
+ */
 async function awaitBudget(
   task: AnswerTask,
   identity: string,
@@ -128,7 +143,8 @@ async function runAttempt(
   try {
     return await new Attempt(task, entry, earlier, recorder, request, options).run()
   } catch (error) {
-    await recorder.save().catch(() => {}) // the text so far stays, if it can
+    // Try to keep the text that was written so far.
+    await recorder.save().catch(() => {})
     const isBroken =
       error instanceof BrokenResponseError || (!(error instanceof TransientError) && isNetworkError(error))
     if (
@@ -165,7 +181,8 @@ class Attempt {
 
   async run(): Promise<string | null> {
     if (findFinish(ownChunks(this.recorder.chunks))) return this.#finish(null)
-    // A pass that has paused has given a resumed call its result, and a pass without resumed calls does not pause.
+    // This bounds the runs of the app's function: a run only pauses after it has finished at least one resumed tool
+    // call.
     const passesMax = this.#openCalls().length + 1
     for (let passes = 0; passes < passesMax; passes++) {
       const resumption = await this.#prepare()
@@ -181,7 +198,10 @@ class Attempt {
     return trackAll([], this.recorder.chunks, 0)
   }
 
-  /** Takes back what will be written again, and ends the calls that can neither run nor wait. */
+  /**
+   * Prepares to resume the answer: discards the chunks that will be generated again, and ends the tool calls that will
+   * neither run nor wait for a page.
+   */
   async #prepare(): Promise<Resumption> {
     const own = ownChunks(this.recorder.chunks)
     const kept = keep(
@@ -260,7 +280,10 @@ class Attempt {
     return new AppError('answer_timeout', 'The answer has taken too long.')
   }
 
-  /** Ends the answer with the chunk `finish`. Only the calls that a page can settle stay open. */
+  /**
+   * Ends the answer with a `finish` chunk, and resolves to its error text or null. Only tool calls that wait for a page
+   * stay open.
+   */
   async #finish(streamError: string | null): Promise<string | null> {
     await this.recorder.save()
     const finishReason = findFinish(ownChunks(this.recorder.chunks))?.finishReason

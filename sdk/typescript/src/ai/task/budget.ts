@@ -1,9 +1,9 @@
 // Bounds the memory that the prompts of all answers of a process hold together (P9).
 import { getHeapStatistics } from 'node:v8'
 
-/** Some bytes of a budget. */
+/** A reservation of bytes from a memory budget. */
 export interface Lease {
-  /** Gives back all but `bytes`. */
+  /** Reduces the reservation to `bytes`, and frees the rest. */
   shrink(bytes: number): void
   release(): void
 }
@@ -13,10 +13,13 @@ interface Waiter {
   grant(): void
 }
 
-/** Lends bytes to users in turn. One user holds at most half of them, so the rest serves the others at once. */
+/**
+ * A memory budget that serves waiting users round-robin. One user may hold at most half of it, which leaves room for
+ * the others.
+ */
 export class FairPool {
   readonly #held = new Map<string, number>()
-  /** The first user is next. A user who gets a lease goes to the end. */
+  /** The waiting requests of each user, in round-robin order. A user who gets a lease moves to the end. */
   readonly #waiting = new Map<string, Set<Waiter>>()
   #free: number
   readonly userBytesMax: number
@@ -26,7 +29,10 @@ export class FairPool {
     this.userBytesMax = Math.floor(bytes / 2)
   }
 
-  /** Resolves when it is the user's turn and the bytes, at most `userBytesMax`, are free. It rejects with the reason of the signal. */
+  /**
+   * Reserves `bytes`, which must not exceed `userBytesMax`. Waits until it is the user's turn and enough is free.
+   * Rejects if the signal aborts.
+   */
   acquire(user: string, bytes: number, signal: AbortSignal): Promise<Lease> {
     return new Promise((resolve, reject) => {
       signal.throwIfAborted()
@@ -52,10 +58,11 @@ export class FairPool {
 
   #serve(): void {
     for (const [user, queue] of this.#waiting) {
-      // also visits the users who are added again
+      // The loop also visits the users that it moves to the end of the map.
       const [waiter] = queue
       if ((this.#held.get(user) ?? 0) + waiter!.bytes > this.userBytesMax) continue
-      if (waiter!.bytes > this.#free) return // otherwise smaller prompts could pass it for ever
+      // Serve nobody else until this request fits. Otherwise smaller requests could starve it.
+      if (waiter!.bytes > this.#free) return
       queue.delete(waiter!)
       this.#waiting.delete(user)
       if (queue.size > 0) this.#waiting.set(user, queue)
@@ -84,7 +91,10 @@ export class FairPool {
 /** Prompts up to this size have a pool of their own, so that they never wait for large ones. */
 export const smallPromptBytes = 256 << 10
 
-/** Has a quarter of the heap, because the AI SDK and a provider hold about three copies of a prompt. */
+/**
+ * The memory budget for prompts. It is a quarter of the heap, because the AI SDK and a provider hold about three copies
+ * of each prompt.
+ */
 export class PromptBudget {
   readonly #small: FairPool
   readonly #large: FairPool
@@ -94,16 +104,16 @@ export class PromptBudget {
     this.#large = new FairPool(Math.floor(heapBytes / 5))
   }
 
-  /** A larger prompt can never fit. */
+  /** The size of the largest prompt that the budget can ever admit. */
   get promptBytesMax(): number {
     return this.#large.userBytesMax
   }
 
-  /** See FairPool.acquire. */
+  /** Reserves `bytes` from the pool for small or for large prompts; see FairPool.acquire. */
   acquire(user: string, bytes: number, signal: AbortSignal): Promise<Lease> {
     return (bytes <= smallPromptBytes ? this.#small : this.#large).acquire(user, bytes, signal)
   }
 }
 
-/** All types of chats share it, as they share the heap. */
+/** The one budget of this process. All chat types share it, because they share the heap. */
 export const promptBudget = new PromptBudget(getHeapStatistics().heap_size_limit)

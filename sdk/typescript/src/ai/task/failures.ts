@@ -1,13 +1,14 @@
-// Which failures of an answer are tried again, and what pages are told. A further attempt asks the model again, and costs money.
+// Decides which failures of an answer are retried, and which error text pages see. Each retry calls the model again,
+// and costs money.
 import { AppError, PermanentError } from '../../index.js'
 import { fullCodes, TooLargeError } from '../files.js'
 
-/** An attempt has ended early, and the next one may get further. */
+/** A failure after which the answer's task is retried, because the next attempt may get further. */
 export class TransientError extends Error {
   override name = 'TransientError'
 }
 
-/** The model's response has ended before its end. */
+/** The model's response was cut off before it was complete. */
 export class BrokenResponseError extends TransientError {
   override name = 'BrokenResponseError'
 }
@@ -16,7 +17,7 @@ export const failedText = 'The answer has failed.'
 
 const refusalCodes = ['bad_payload', 'value_too_large', 'request_too_large', 'too_many_items']
 
-/** Returns the error of an attempt whose write has failed. */
+/** Converts the error of a failed write to the session into the error that the answer's task throws. */
 export function toWriteFailure(cause: unknown): Error {
   const { code, message } = cause as AppError
   if (fullCodes.includes(code))
@@ -35,7 +36,7 @@ export function isNetworkError(error: any): boolean {
   return false
 }
 
-/** Returns the error with which a task ends for good. */
+/** Wraps `cause` in a permanent error, so that the task is not retried. */
 export function toPermanent(cause: unknown): Error {
   if (cause instanceof AppError) return new AppError(cause.code, cause.message, { permanent: true, cause })
   if (cause instanceof TooLargeError)
@@ -43,7 +44,10 @@ export function toPermanent(cause: unknown): Error {
   return new PermanentError(cause instanceof Error ? cause.message : String(cause), { cause })
 }
 
-/** Returns what pages see of a task's error. Only the text of an AppError is meant for them. */
+/**
+ * Returns the text that pages show for a task's error. Only an AppError's message is shown; other errors get a generic
+ * text.
+ */
 export function errorTextOf({ code, message }: { code: string; message: string }): string {
   return ['handler_error', 'task_lost', 'app_crashed'].includes(code) ? failedText : message || failedText
 }

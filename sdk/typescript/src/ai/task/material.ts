@@ -1,4 +1,4 @@
-// Reads what an answer's prompt is built from, within the app's budget.
+// Reads the state and the messages that an answer's prompt is built from, within the app's memory budget.
 import { AppError } from '../../index.js'
 import type { Chunk, Entry } from '../chunks.js'
 import { type FileRef, filesOf, type HasFiles, piecesIn } from '../files.js'
@@ -7,9 +7,15 @@ import { readContent, readEntries } from '../session/history.js'
 import type { AnswerTask } from './answer.js'
 import { type Lease, promptBudget, smallPromptBytes } from './budget.js'
 
-/** Older messages are left out once the newer ones have so many bytes, with their files. The last question is always there. */
+/**
+ * The size limit of the history in a prompt, including files. Older messages beyond it are left out, but never the last
+ * question.
+ */
 const historyBytesMax = 128 << 20
-/** What a parsed JSON value holds beside its text. Without it, a list of empty objects would cost twenty times its share. */
+/**
+ * The estimated memory of each parsed JSON value, in addition to its text. A list of empty objects takes twenty times
+ * the size of its JSON.
+ */
 const valueOverheadBytes = 24
 
 /** A message, with placeholders for its files. */
@@ -23,13 +29,16 @@ export interface Material {
   /** The answer, and its saved chunks. */
   entry: Entry
   saved: Chunk[]
-  /** The messages that precede the answer, oldest first. If older ones are left out, the first is no answer. */
+  /**
+   * The messages that precede the answer, oldest first. If older messages are left out, so are answers at the start of
+   * this list.
+   */
   earlier: StoredMessage[]
 }
 
 /**
- * Waits until the budget has room for the prompt of the chat's last answer, with up to `count` earlier messages. The caller
- * releases the lease. It throws `prompt_too_large`, or the reason of the signal.
+ * Reserves memory for the prompt of the chat's last answer, and reads that answer with up to `count` earlier messages.
+ * The caller must release the lease. Throws `prompt_too_large`, or the signal's reason after an abort.
  */
 export async function reserveMaterial(
   task: AnswerTask,
@@ -37,7 +46,8 @@ export async function reserveMaterial(
   count: number,
   signal: AbortSignal,
 ): Promise<{ material: Material; lease: Lease }> {
-  // Most prompts are small, and are read once. Of any other prompt, the first read only learns the cost.
+  // Most prompts fit the small first reservation. A larger prompt is only measured by the first read, and read again
+  // with enough memory.
   for (let allowed = smallPromptBytes; ;) {
     const lease = await promptBudget.acquire(user, allowed, signal)
     const reader = new MaterialReader(task, allowed)
@@ -66,7 +76,10 @@ function tooLarge(session: string, cost: number): AppError {
   )
 }
 
-/** Adds up the cost of a prompt, and keeps its material only while that cost is allowed. */
+/**
+ * Reads the messages of a prompt, and adds up their memory cost. Once the cost exceeds `allowed` bytes, it only
+ * measures, and keeps no more content.
+ */
 class MaterialReader {
   /** The bytes of the budget that the prompt needs. */
   cost = 0
@@ -77,7 +90,10 @@ class MaterialReader {
     private readonly allowed: number,
   ) {}
 
-  /** Resolves to undefined if the cost is not allowed. */
+  /**
+   * Reads the state, the last answer and up to `count` earlier messages. Resolves to undefined if they need more than
+   * `allowed` bytes.
+   */
   async read(count: number): Promise<Material | undefined> {
     const { task } = this
     const state = await task.state()
@@ -102,7 +118,10 @@ class MaterialReader {
     return taken
   }
 
-  /** Adds a message to the cost. If it has more than `bytesMax` with its files, it adds nothing, and resolves to undefined. */
+  /**
+   * Reads a message, and adds its memory to `cost`. If the message and its files exceed `bytesMax`, adds nothing and
+   * resolves to undefined.
+   */
   async #readMessage(entry: Entry, bytesMax: number): Promise<{ items: HasFiles[]; bytes: number } | undefined> {
     let items: HasFiles[] = []
     let bytes = 0
@@ -123,7 +142,10 @@ class MaterialReader {
     return { items, bytes }
   }
 
-  /** Each reference counts, because a provider encodes the file for each. */
+  /**
+   * Estimates a file's memory in bytes. It is charged for each reference to the file, because a provider encodes the
+   * file each time.
+   */
   async #costOfFile({ id, size, isJSON }: FileRef): Promise<number> {
     if (!isJSON) return size
     if (!this.#fileCosts.has(id)) {
@@ -137,7 +159,7 @@ class MaterialReader {
   }
 }
 
-/** Estimates the memory of a JSON text that was parsed. */
+/** Estimates how many bytes of memory a JSON text takes after parsing. */
 function costOf(json: string): number {
   let values = 0
   for (const marks = /[,[{]/g; marks.test(json);) values++

@@ -5,19 +5,24 @@ import { BrokenResponseError } from './failures.js'
 import type { Recorder } from './recorder.js'
 import { type Execution, StepCalls } from './step-calls.js'
 
-/** How a pass goes on from what the answer has. */
+/** Describes how the next run of the app's function continues from the chunks that the answer already has. */
 export interface Resumption {
-  /** The number of steps that the task has kept. */
+  /** How many model steps are kept from the task's earlier runs. */
   steps: number
-  /** The calls that the AI SDK runs or denies before it asks the model. */
+  /** The resumed tool calls, which the AI SDK runs or denies before it calls the model. */
   calls: readonly (OpenCall & { key: string })[]
-  /** Decides after those calls whether the model is asked. */
+  /** Reports whether the model should be called once the resumed tool calls have finished. */
   mayAskModel(): Promise<boolean>
-  /** The answer has what the app's function writes before the stream of the model. */
+  /**
+   * True if the answer already has the chunks that the app's function writes before the model's output. They are then
+   * not stored again.
+   */
   hasPrelude: boolean
-  /** The answer ends within a step, which the stream's first step completes. */
+  /**
+   * True if the stored answer stops in the middle of a step. The first step of the new stream then completes that step.
+   */
   isInStep: boolean
-  /** The JSON of parts that the answer has, and that the resumed calls may write again. */
+  /** The JSON of stored parts that the resumed tools may write again. Such duplicates are dropped. */
   echoes: string[]
 }
 
@@ -26,24 +31,28 @@ export interface ExecutionEnd {
   toolOutput: { type: string; toolCallId: string; output?: unknown }
 }
 
-/** The text of a tool's error that has not passed through the app's stream. That stream may hide the text from pages. */
+/**
+ * The generic text for a tool error that is stored without passing through the app's stream, which might have hidden
+ * the real text from pages.
+ */
 const toolErrorText = 'An error occurred.'
 
 /**
- * Records the stream of one run of the app's function. The AI SDK runs tools and the model beside that stream, so the pass holds them
- * back in callbacks. It decides when the stream is drained: all chunks that precede such a callback have then been recorded.
+ * Records the stream of one run of the app's function. The AI SDK runs tools and the model concurrently with that
+ * stream, so this class blocks them in callbacks. It releases them only when the stream is drained, because all chunks
+ * that precede the callback have then been recorded.
  */
 export class Pass {
   /** The text of the stream's first error. */
   error: string | null = null
-  /** The pass has ended after the resumed calls, without the model. */
+  /** True if the run was stopped after the resumed tool calls, before the next step of the model. */
   isPaused = false
   readonly #calls: StepCalls
   readonly #ended = new AbortController()
   #executions: { execution: Execution; release(): void }[] = []
-  /** Lets the AI SDK ask the model. It is set while that waits for the decision. */
+  /** Unblocks `onStepStart`, so that the AI SDK calls the model. Only set while that callback waits for `#decide`. */
   #releaseModel: (() => void) | undefined
-  /** The ends of resumed calls, for `#rescueResults`, and what wakes that method. */
+  /** The outcomes of resumed tool calls, queued for `#rescueResults`. That method waits for `#wake`. */
   readonly #executionEnds: ExecutionEnd[] = []
   #wake = () => {}
   #modelResponses = 0
@@ -63,7 +72,7 @@ export class Pass {
     this.#isDecided = resumption.calls.length === 0
   }
 
-  /** Aborts when the pass ends before its stream. */
+  /** Aborts if this run of the app's function is stopped before its stream has ended. */
   get signal(): AbortSignal {
     return this.#ended.signal
   }
@@ -73,7 +82,10 @@ export class Pass {
     this.#wake()
   }
 
-  /** Resolves when the start of the tool is durable. The AI SDK ignores an error of this callback, so after a failure it never settles. */
+  /**
+   * Delays a tool until its start is stored. If storing fails, the promise never settles, because the AI SDK would
+   * ignore a rejection and run the tool.
+   */
   onToolExecutionStart = (execution: Execution): Promise<void> =>
     new Promise(release => {
       this.#executions.push({ execution, release })
@@ -86,7 +98,10 @@ export class Pass {
     this.#wake()
   }
 
-  /** The AI SDK calls this before the step's tools run, and `onStepEnd` only after them. */
+  /**
+   * Saves a step's token usage. The AI SDK calls this before the step's tools run, whereas `onStepEnd` comes only after
+   * them.
+   */
   onLanguageModelCallEnd = ({ usage }: { usage: LanguageModelUsage }): void => {
     const step = this.resumption.steps + this.#modelResponses++
     this.recorder.saveUsage({ step, usage: throughJSON({ ...usage, raw: undefined }) })
@@ -102,7 +117,7 @@ export class Pass {
     })
   }
 
-  /** Resolves when the stream has ended, or the pass has paused. */
+  /** Reads the stream, and records its chunks. Resolves when the stream has ended, or `isPaused` has become true. */
   async record(stream: ReadableStream<Chunk>): Promise<void> {
     const reader = stream.getReader()
     const cancel = () => void reader.cancel().catch(() => {})
@@ -124,8 +139,9 @@ export class Pass {
   }
 
   /**
-   * Handles a stream that has failed while resumed calls were running, as one does that has `onEnd` and replaces the transform of
-   * `repeatCalls`. It saves the results of those calls, and pauses the pass. It reports false if no such call was running.
+   * Saves the results of resumed tool calls that were running when the stream failed, and pauses the pass. The stream
+   * fails in that way if the app uses `onEnd` and replaces the transform from `repeatCalls`. Resolves to false if no
+   * resumed call was running.
    */
   async #rescueResults(): Promise<boolean> {
     this.#isReading = false
@@ -156,7 +172,7 @@ export class Pass {
     }
     if (chunk.type === 'finish' && chunk.finishReason === 'interrupted')
       throw new BrokenResponseError("the model's response has ended in mid-answer")
-    // If the app has its own onStepStart, the model has been asked by now.
+    // If the app has replaced `onStepStart`, the model was called without `#decide`, so decide now.
     if (chunk.type === 'start-step' && !this.#isDecided && !(await this.#decide())) return
     const isFirstStep = chunk.type === 'start-step' && !this.#hasSteps
     this.#hasSteps ||= isFirstStep
@@ -165,7 +181,10 @@ export class Pass {
     if (stored && !(isFirstStep && this.resumption.isInStep)) await this.recorder.add(stored)
   }
 
-  /** Returns a chunk as the history has it, or undefined if the history has it from an earlier attempt. */
+  /**
+   * Returns a chunk in the form to store, or undefined if there is nothing to store, as when an earlier attempt has
+   * stored the chunk.
+   */
   #toStored(chunk: Chunk): Chunk | undefined {
     const { hasPrelude, echoes, calls } = this.resumption
     if (this.#isInPrelude && hasPrelude && !('transient' in chunk && chunk.transient)) return undefined
@@ -174,11 +193,12 @@ export class Pass {
         ? undefined
         : { type: 'message-metadata', messageMetadata: chunk.messageMetadata }
     if (this.#hasSteps) return this.#calls.rewrite(chunk)
-    // This call is from `repeatCalls`.
+    // Skip a tool call that `repeatCalls` has inserted. It is already stored.
     if (chunk.type === 'tool-input-available' && calls.some(call => call.id === chunk.toolCallId)) return undefined
     const echo = echoes.length > 0 ? echoes.indexOf(JSON.stringify(chunk)) : -1
     if (echo >= 0) return void echoes.splice(echo, 1)
-    // The AI SDK checks a resumed call again, and may refuse it. The model must not learn that such a call has not run.
+    // The AI SDK validates a resumed tool call again, and may refuse it. If the tool had already started, tell the
+    // model that it may have taken effect.
     const isRefusal =
       chunk.type === 'tool-output-denied' || (chunk.type === 'tool-output-error' && !this.#calls.runs(chunk.toolCallId))
     const lost = calls.filter(call => isRefusal && call.started && call.id === chunk.toolCallId)
@@ -202,7 +222,10 @@ export class Pass {
     if (await this.#decide()) release()
   }
 
-  /** The tools of a step begin in one commit, so that after a crash either all of them run again, or none has run. */
+  /**
+   * Stores the start of the waiting tools, and then lets them run. One commit covers all of them, so after a crash
+   * either all run again, or none has run.
+   */
   async #beginExecutions(): Promise<void> {
     const begun = this.#executions.flatMap(waiting => {
       const call = this.#calls.begin(waiting.execution)
@@ -216,7 +239,9 @@ export class Pass {
     for (const { waiting } of begun) waiting.release()
   }
 
-  /** Reports whether the model is asked after the resumed calls. Otherwise it ends the pass. */
+  /**
+   * Decides whether the model is called after the resumed tool calls. If not, pauses the pass and resolves to false.
+   */
   async #decide(): Promise<boolean> {
     this.#isDecided = true
     await this.recorder.save()

@@ -6,20 +6,27 @@ import type { StepUsage } from '../session/schema.js'
 import type { Save } from '../session/writes.js'
 import { toWriteFailure } from './failures.js'
 
-/** The least time between two outputs. */
+/** The minimum interval between two batches of chunks that are pushed to pages. */
 const emitEveryMs = 100
-/** Chunks are saved once their JSON is so long. So a page that comes late needs only a short end of the output. */
+/**
+ * The JSON length at which unsaved chunks are saved to the history. It bounds how much of the task's output a newly
+ * opened page must read.
+ */
 const unsavedLengthMax = 32 << 10
-/** A chunk with a shorter JSON has no file. */
+/** Chunks whose JSON is longer than this are searched for values to store as files. */
 const plainLengthMax = 16 << 10
 const transientBytesMax = 512 << 10
 
 /**
- * Makes the chunks of an answer durable, in order. Small chunks are outputs first, which reach the pages as pushes, and are saved to the
- * history later. Large chunks and the results of tools are only saved, so that they are in the log once.
+ * Makes the chunks of an answer durable, in order. Small chunks are first emitted as task output, which is pushed to
+ * pages, and saved to the history later. Large chunks and tool results are saved directly, so that they are written to
+ * the log only once.
  */
 export class Recorder {
-  /** The chunks that have their indexes: the saved ones, and then the emitted ones. After `save` these are all. */
+  /**
+   * The answer's chunks by index: first the saved ones, then those that were only emitted. Buffered chunks are added by
+   * the next emit or `save`.
+   */
   readonly chunks: Chunk[]
   #saved: number
   #waiting: Chunk[] = []
@@ -29,7 +36,10 @@ export class Recorder {
   #emittedAt = -Infinity
   #failure: Error | undefined
 
-  /** `emitted` are the chunks that an earlier attempt has not saved. They keep their indexes, because pages have them. */
+  /**
+   * `emitted` are the chunks that an earlier attempt pushed to pages, but did not save. They keep their indexes,
+   * because pages already have them.
+   */
   constructor(
     private readonly task: Pick<TaskContext, 'emit' | 'call'>,
     private readonly number: number,
@@ -40,7 +50,10 @@ export class Recorder {
     this.#saved = saved.length
   }
 
-  /** Takes a chunk that is plain JSON. Await each call before the next. It throws a TooLargeError for a chunk that is no tool's result. */
+  /**
+   * Records a chunk, which must be plain JSON. Await each call before the next. Throws a TooLargeError for an oversized
+   * chunk, except that an oversized tool result is stored as a tool error.
+   */
   async add(chunk: Chunk): Promise<void> {
     if (this.#failure) throw this.#failure
     const { length } = JSON.stringify(chunk)
@@ -67,7 +80,7 @@ export class Recorder {
     this.#call('saveUsage', usage).catch(() => {})
   }
 
-  /** Sends nothing more. */
+  /** Drops the buffered chunks, and cancels the timer that would emit them. */
   end(): void {
     this.#takeWaiting()
   }
@@ -112,7 +125,7 @@ export class Recorder {
           'discard',
           files.map(file => file.ref.id),
         )
-        .catch(() => {}) // otherwise they stay for an hour
+        .catch(() => {}) // if this fails, they expire after an hour
       throw error
     }
   }

@@ -1,7 +1,7 @@
-// What a further attempt keeps of the chunks of the earlier ones.
+// Decides which chunks of earlier attempts are kept when an answer's task is retried.
 import { type Chunk, isPreliminary, isResult, liveChunks, type Placed, rewindOf } from '../chunks.js'
 
-/** Returns the chunks that the present task has written, and that were not taken back. */
+/** Returns the chunks that the current task has written in any of its attempts, without the discarded ones. */
 export function ownChunks(chunks: readonly Chunk[]): Placed[] {
   const live = liveChunks(chunks)
   return live.slice(live.findLastIndex(({ chunk }) => chunk.type === 'start') + 1)
@@ -13,7 +13,7 @@ const isByProvider = ({ chunk }: Placed) => 'providerExecuted' in chunk && chunk
 const showsRun = (placed: Placed) =>
   placed.chunk.type === 'tool-execution-start' || (isOutput(placed) && !isByProvider(placed))
 
-/** Returns the chunk with which the model has ended its last step, if it has. */
+/** Returns the `finish` chunk that follows the model's last step, or undefined if there is none. */
 export function findFinish(own: readonly Placed[]): Extract<Chunk, { type: 'finish' }> | undefined {
   const last = own.findLast(({ chunk }) => chunk.type === 'finish' || chunk.type === 'start-step')?.chunk
   return last?.type === 'finish' ? last : undefined
@@ -21,11 +21,17 @@ export function findFinish(own: readonly Placed[]): Extract<Chunk, { type: 'fini
 
 export interface Kept {
   chunks: Placed[]
-  /** The model had not ended its response. Only what precedes the result of a tool of the provider is left of the last step. */
+  /**
+   * True if the kept chunks end in the middle of a step: the model's response was cut off, and is kept up to the last
+   * result of a tool that the provider ran.
+   */
   isInStep: boolean
 }
 
-/** Returns the own chunks that stay. `isInterrupted` says that a tool has begun and has no result, so it will run again. */
+/**
+ * Returns which of the task's chunks a retry keeps. `isInterrupted` means that a tool has started but has no result,
+ * and so will run again.
+ */
 export function keep(own: readonly Placed[], isInterrupted: boolean): Kept {
   const stepAt = own.findLastIndex(isStepStart)
   const step = own.slice(stepAt + 1)
@@ -35,7 +41,8 @@ export function keep(own: readonly Placed[], isInterrupted: boolean): Kept {
     return upTo(own.findLastIndex(placed => placed.chunk.type.startsWith('tool-') && !isPreliminary(placed.chunk)) + 1)
   if (stepAt < 0 || step.some(showsRun) || isRefusedStep(step)) return upTo(own.length)
   if (step.some(isOutput)) return upTo(own.findLastIndex(isOutput) + 1, true)
-  // The app's function writes its first chunks again, and they may differ. So they go too, unless something else stays.
+  // Discard the last step. If no step or tool result precedes it, also discard the chunks before it: the app's function
+  // writes those again, and they may differ.
   return upTo(own.slice(0, stepAt).some(placed => isStepStart(placed) || isResult(placed.chunk)) ? stepAt : 0)
 }
 
@@ -49,7 +56,7 @@ function isRefusedStep(step: readonly Placed[]): boolean {
   )
 }
 
-/** Returns the chunks that end the texts which the last step has begun and not ended. */
+/** Returns `text-end` and `reasoning-end` chunks for the parts that the last step has left open. */
 export function endOpenParts(kept: readonly Placed[]): Chunk[] {
   const ends = new Map<string, Chunk>()
   for (const { chunk } of kept.slice(kept.findLastIndex(isStepStart) + 1)) {
@@ -61,7 +68,10 @@ export function endOpenParts(kept: readonly Placed[]): Chunk[] {
   return [...ends.values()]
 }
 
-/** Returns the JSON of the parts that tools have written in the last step. An interrupted tool writes its own again. */
+/**
+ * Returns the JSON of the parts that tools have written in the last step, to detect duplicates when an interrupted tool
+ * runs again.
+ */
 export function partsOfTools(kept: readonly Placed[]): string[] {
   const step = kept.slice(kept.findLastIndex(isStepStart) + 1)
   const first = step.findIndex(({ chunk }) => chunk.type === 'tool-execution-start')
@@ -72,7 +82,7 @@ export function partsOfTools(kept: readonly Placed[]): string[] {
     .map(({ chunk }) => JSON.stringify(chunk))
 }
 
-/** Counts how often the answer was taken back since a tool has last returned, or since the task began. */
+/** Counts how often a retry has discarded chunks since the last tool result, or since the task began. */
 export function countRewinds(chunks: readonly Chunk[]): number {
   const from = chunks.findLastIndex(chunk => chunk.type === 'start' || chunk.type === 'tool-output-available')
   return chunks.slice(from + 1).filter(chunk => rewindOf(chunk) !== undefined).length

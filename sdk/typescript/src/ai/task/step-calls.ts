@@ -1,4 +1,4 @@
-// Gives each tool call of a step an id that is unique in the step, and a key that is unique in the cluster.
+// Gives each tool call an id that is unique in its step, and an idempotency key that is unique in the cluster.
 import { randomUUID } from 'node:crypto'
 import { isDeepEqualData, type ToolSet } from 'ai'
 import { type Chunk, isResult, throughJSON } from '../chunks.js'
@@ -10,7 +10,10 @@ export interface Execution {
 }
 
 export interface Call {
-  /** The id that the provider has given, and the one in the history. They differ if the step had the former already. */
+  /**
+   * `given` is the provider's id for the tool call, and `id` is the stored one. They differ if the provider uses an id
+   * twice in a step.
+   */
   given: string
   id: string
   key: string
@@ -19,7 +22,10 @@ export interface Call {
   state: 'streaming' | 'complete' | 'running' | 'ended'
 }
 
-/** The keys of the calls that have begun, by the array of messages that the AI SDK passes to the tools of a step. */
+/**
+ * The idempotency keys of started tool calls, by step and `toolCallId`. A step is identified by the `messages` array
+ * that the AI SDK passes to its tools.
+ */
 const keys = new WeakMap<object, Map<string, string>>()
 
 /**
@@ -54,7 +60,10 @@ export class StepCalls {
     return this.#find(toolCallId, 'running') !== undefined
   }
 
-  /** Returns a chunk of the stream as the history has it. */
+  /**
+   * Tracks the tool call that a chunk belongs to, and returns the chunk to store, with the call's unique id and
+   * idempotency key.
+   */
   rewrite(chunk: Chunk): Chunk {
     if (chunk.type === 'start-step') this.#calls = []
     if (!('toolCallId' in chunk) || ('providerExecuted' in chunk && chunk.providerExecuted)) return chunk
@@ -79,8 +88,8 @@ export class StepCalls {
   }
 
   /**
-   * Marks the call of an execution as running, and returns it. It returns undefined if the call's chunk has yet to pass, or while another
-   * call with its id runs, because the chunks of their results could not be told apart.
+   * Marks a tool call as running, and returns it. Returns undefined if the call must wait: `rewrite` has not seen its
+   * chunk yet, or another call with the same id is running, and their results could not be told apart.
    */
   begin({ toolCall: { toolCallId, toolName, input }, messages }: Execution): Call | undefined {
     const candidates = this.#calls.filter(call => call.given === toolCallId && call.state === 'complete')

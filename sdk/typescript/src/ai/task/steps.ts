@@ -8,7 +8,7 @@ type Step = StepResult<any, any>
 const noUsage = { inputTokens: 0, outputTokens: 0, totalTokens: 0, inputTokenDetails: {}, outputTokenDetails: {} }
 
 export class StepBudget {
-  /** `usages` are those that the earlier attempts have saved. */
+  /** `usages` is the token usage that earlier attempts have saved, and `conditions` is the chat's `stopWhen`. */
   constructor(
     private readonly usages: readonly StepUsage[],
     private readonly conditions: readonly StopCondition<any, any>[],
@@ -18,13 +18,19 @@ export class StepBudget {
     return this.conditions.length > 0
   }
 
-  /** Reports whether the model must stop after the first `count` steps in `own`, and the further ones in `live`. */
+  /**
+   * Reports whether a `stopWhen` condition is met. The conditions see the first `count` steps of the stored chunks
+   * `own`, followed by the current run's steps `live`.
+   */
   async isSpent(own: readonly Placed[], count: number, live: readonly Step[] = []): Promise<boolean> {
     const steps = [...this.#rebuild(own).slice(0, count), ...live]
     return steps.length > 0 && (await Promise.all(this.conditions.map(condition => condition({ steps })))).some(Boolean)
   }
 
-  /** Returns steps with the fields that their chunks give. */
+  /**
+   * Rebuilds the AI SDK's step results from stored chunks. Fields that cannot be derived from the chunks are missing or
+   * empty.
+   */
   #rebuild(own: readonly Placed[]): Step[] {
     const contents: any[][] = []
     for (const { chunk } of own) {
