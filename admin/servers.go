@@ -15,6 +15,6 @@ type RemoveRequest struct {
 // ServerChange is the result of a change to Raft's configuration.
 type ServerChange struct {
 	Node string `json:"node"`
-	// Heir is the node that received the vote, if it moved.
-	Heir string `json:"heir,omitempty"`
+	// Replacement is the node that received the vote, if it moved.
+	Replacement string `json:"replacement,omitempty"`
 }

@@ -75,10 +75,10 @@ func newRaftReplaceCmd(con *console) *cobra.Command {
 		Example: "  baton raft replace n3\n  baton raft replace n3 --with n5",
 		Args:    cobra.ExactArgs(1),
 	}, func(c admin.ServerChange) string {
-		if c.Heir == "" { // an earlier request has already promoted the replacement
+		if c.Replacement == "" { // an earlier request has already promoted the replacement
 			return c.Node + " no longer votes"
 		}
-		return c.Heir + " votes, " + c.Node + " does not"
+		return c.Replacement + " votes, " + c.Node + " does not"
 	},
 		func(ctx context.Context, a *admin.Client, args []string) (admin.ServerChange, error) {
 			return a.Replace(ctx, admin.ReplaceRequest{Node: args[0], With: with})

@@ -82,7 +82,7 @@ func TestServersChange(t *testing.T) {
 	refused("bad_request", "leave", "--dead", victim.Name)
 	refused("unknown_server", "raft", "promote", "nobody")
 	changed := run(exitOK, "raft", "replace", victim.Name, "--json").fields(t)
-	if changed["node"] != victim.Name || changed["heir"] != "n4" {
+	if changed["node"] != victim.Name || changed["replacement"] != "n4" {
 		t.Errorf("%v", changed)
 	}
 	awaitNode(t, f, "n4", "it votes", active(true))

@@ -380,12 +380,12 @@ func TestDeadNameIsReplaced(t *testing.T) {
 	victim := others[0]
 	victim.close()
 	dead.Store(victim.id.ID)
-	heir := newTestNode(t, victim.name)
-	t.Cleanup(heir.close)
-	heir.mustOpen(0, others[1].addr)
-	waitReady(t, heir)
+	replacement := newTestNode(t, victim.name)
+	t.Cleanup(replacement.close)
+	replacement.mustOpen(0, others[1].addr)
+	waitReady(t, replacement)
 	rig.Eventually(t, "it votes in the victim's place", func() bool {
-		got := heir.c.Servers()
+		got := replacement.c.Servers()
 		return len(got) == 3 && !slices.ContainsFunc(got, func(s Server) bool { return s.ID == victim.id.ID || !s.Voter })
 	})
 }

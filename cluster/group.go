@@ -112,7 +112,7 @@ func (c *Cluster) PromoteToVoter(ctx context.Context, id string) error {
 // ReplaceVoter moves the vote of the server with the given id to another server, and returns the new voter's id. The
 // last argument names that server; if it is empty, the leader chooses a non-voter. Call ReplaceVoter on the leader. See
 // [group.Voters.Replace].
-func (c *Cluster) ReplaceVoter(ctx context.Context, id, with string) (heir string, err error) {
+func (c *Cluster) ReplaceVoter(ctx context.Context, id, with string) (replacement string, err error) {
 	return c.group.Voters().Replace(ctx, id, with)
 }
 

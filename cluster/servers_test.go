@@ -133,9 +133,9 @@ func TestReplaceVoter(t *testing.T) {
 	leader, others := leaderOf(t, nodes)
 	load := startLoad(t, w, []*testNode{leader}, "l")
 	load.reach(50)
-	heir, err := leader.c.ReplaceVoter(ctx, others[0].id.ID, "")
-	if err != nil || heir != spare.id.ID {
-		t.Fatalf("%s, %v", heir, err)
+	replacement, err := leader.c.ReplaceVoter(ctx, others[0].id.ID, "")
+	if err != nil || replacement != spare.id.ID {
+		t.Fatalf("%s, %v", replacement, err)
 	}
 	if v := votes(t, all); v[others[0].name] || !v["spare"] || len(voting(t, all)) != 3 {
 		t.Errorf("%v", v)
@@ -145,8 +145,8 @@ func TestReplaceVoter(t *testing.T) {
 	dead := others[1]
 	r.set(dead.id.ID, true)
 	dead.close()
-	if heir, err = leader.c.ReplaceVoter(ctx, dead.id.ID, others[0].id.ID); err != nil || heir != others[0].id.ID {
-		t.Fatalf("%s, %v", heir, err)
+	if replacement, err = leader.c.ReplaceVoter(ctx, dead.id.ID, others[0].id.ID); err != nil || replacement != others[0].id.ID {
+		t.Fatalf("%s, %v", replacement, err)
 	}
 	if err := leader.c.RemoveServer(ctx, dead.id.ID, false); err != nil {
 		t.Fatal(err)

@@ -11,22 +11,22 @@ func init() {
 	declare((*wire.Command).GetInherit, applyInherit, properties{4, afterInit, anyCell, waitsForRecovery, followersAwait})
 }
 
-// applyInherit gives new owners, the heirs, to a batch of sessions whose owner's incarnation has ended. Unlike Assign,
-// it keeps the sessions' attachments (F1), so that clients can return to the heir without another commit. The indexes
+// applyInherit gives new owners to a batch of sessions whose owner's incarnation has ended. Unlike Assign,
+// it keeps the sessions' attachments (F1), so that clients can return to the new owner without another commit. The indexes
 // of the sessions that cannot be assigned are listed in res.Skipped.
 func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
-	if n := len(c.GetSessions()); n == 0 || n > wire.IdleBatchMax || !isValidPlan(c.GetSessions(), c.GetHeirs()) {
+	if n := len(c.GetSessions()); n == 0 || n > wire.IdleBatchMax || !isValidPlan(c.GetSessions(), c.GetNewOwners()) {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
-	awaitsClients := make([]bool, len(c.GetHeirs()))
+	awaitsClients := make([]bool, len(c.GetNewOwners()))
 	for i, m := range c.GetSessions() {
-		s, heir := tx.Edit(m.GetSession()), state.OwnerOf(c.GetHeirs()[m.GetTo()])
-		if s == nil || checkAssign(tx, s, m.GetEpoch(), heir) != wire.Code_OK {
+		s, newOwner := tx.Edit(m.GetSession()), state.OwnerOf(c.GetNewOwners()[m.GetTo()])
+		if s == nil || checkAssign(tx, s, m.GetEpoch(), newOwner) != wire.Code_OK {
 			res.Skipped = append(res.Skipped, uint32(i))
 			continue
 		}
-		reassign(tx, s, heir, c)
+		reassign(tx, s, newOwner, c)
 		s.InheritAttachments()
 		s.Change = tx.Position()
 		if s.HasAttachedClient() {
@@ -34,9 +34,9 @@ func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
 			awaitsClients[m.GetTo()] = true
 		}
 	}
-	for i, heir := range c.GetHeirs() {
+	for i, newOwner := range c.GetNewOwners() {
 		if awaitsClients[i] {
-			tx.Emit(Event{Kind: EventInherited, Worker: heir.GetWorker()})
+			tx.Emit(Event{Kind: EventInherited, Worker: newOwner.GetWorker()})
 		}
 	}
 }

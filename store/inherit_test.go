@@ -9,9 +9,9 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// inheritCmd gives sessions, which are sorted, to one heir.
-func (h *harness) inheritCmd(heir string, ids ...string) *wire.Command {
-	c := &wire.Inherit{Heirs: []*wire.Owner{h.owner(heir)}, Reason: "why", By: "by"}
+// inheritCmd gives sessions, which are sorted, to one new owner.
+func (h *harness) inheritCmd(newOwner string, ids ...string) *wire.Command {
+	c := &wire.Inherit{NewOwners: []*wire.Owner{h.owner(newOwner)}, Reason: "why", By: "by"}
 	for _, id := range ids {
 		c.Sessions = append(c.Sessions, &wire.PlannedMove{Session: id, Epoch: h.s.Location(id).GetEpoch()})
 	}
@@ -28,13 +28,14 @@ func (h *harness) inherited() *harness {
 func (w *twin) inherit(c *wire.Inherit) *wire.Result {
 	res := &wire.Result{}
 	for i, m := range c.Sessions {
-		r, heir := w.sessions[m.Session], c.Heirs[m.To]
-		if r == nil || r.Epoch != m.Epoch || w.valid(r.Owner) || !w.valid(heir) || w.workers[heir.Worker].StateVersion < r.StateVersion {
+		r, newOwner := w.sessions[m.Session], c.NewOwners[m.To]
+		if r == nil || r.Epoch != m.Epoch || w.valid(r.Owner) || !w.valid(newOwner) ||
+			w.workers[newOwner.Worker].StateVersion < r.StateVersion {
 			res.Skipped = append(res.Skipped, uint32(i))
 			continue
 		}
 		w.endOf(r, "session reassigned")
-		w.give(r, heir, &wire.OwnerChange{Reason: c.Reason, By: c.By, ProcessEnded: c.ProcessEnded})
+		w.give(r, newOwner, &wire.OwnerChange{Reason: c.Reason, By: c.By, ProcessEnded: c.ProcessEnded})
 		r.AttachHigh = 0
 		for j, a := range r.Attachments {
 			r.AttachHigh = uint64(512 + j)
@@ -58,7 +59,7 @@ func TestInheritKeepsClientsAttached(t *testing.T) {
 		t.Fatalf("%v", r)
 	}
 	h.refuse(wire.Code_STALE_EPOCH, late)
-	h.ok(h.writeCmd("s", "c", 1, 0, put("k", "heir")))
+	h.ok(h.writeCmd("s", "c", 1, 0, put("k", "new")))
 }
 
 func TestInheritSkipsWhatAssignRefuses(t *testing.T) {
@@ -85,14 +86,14 @@ func TestResumeInherited(t *testing.T) {
 		change  func(*wire.Attach)
 		resumes bool
 	}{
-		"the same client":  {resumes: true},
-		"another client":   {change: func(a *wire.Attach) { a.Client = []byte("d") }},
-		"another identity": {change: func(a *wire.Attach) { a.Identity = "eve" }},
-		"another tab":      {change: func(a *wire.Attach) { a.Tab = "~other" }},
-		"another secret":   {change: func(a *wire.Attach) { a.SecretVersion++ }},
-		"another epoch":    {change: func(a *wire.Attach) { a.Epoch-- }},
-		"a fenced heir":    {before: func(h *harness) { h.ok(fenceCmd(h.owner("w2"))) }},
-		"a move":           {before: func(h *harness) { h.begin("s", "w3") }},
+		"the same client":    {resumes: true},
+		"another client":     {change: func(a *wire.Attach) { a.Client = []byte("d") }},
+		"another identity":   {change: func(a *wire.Attach) { a.Identity = "eve" }},
+		"another tab":        {change: func(a *wire.Attach) { a.Tab = "~other" }},
+		"another secret":     {change: func(a *wire.Attach) { a.SecretVersion++ }},
+		"another epoch":      {change: func(a *wire.Attach) { a.Epoch-- }},
+		"a fenced new owner": {before: func(h *harness) { h.ok(fenceCmd(h.owner("w2"))) }},
+		"a move":             {before: func(h *harness) { h.begin("s", "w3") }},
 		"a batch": {before: func(h *harness) {
 			h.ok(with(h.beginCmd("s", "w3", "batch"), func(c *wire.Command) {
 				c.GetBegin().Session, c.GetBegin().SourceEpoch, c.GetBegin().Sessions = "", 0, 4

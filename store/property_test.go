@@ -470,7 +470,7 @@ func (g *generator) command() *wire.Command {
 				{Session: id, Epoch: epoch},
 				{Session: "missing", Epoch: 1},
 			},
-			Heirs:        []*wire.Owner{g.owner(worker)},
+			NewOwners:    []*wire.Owner{g.owner(worker)},
 			Reason:       "why",
 			By:           "by",
 			ProcessEnded: g.number("ended", 1) == 1,

@@ -170,7 +170,7 @@ func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending b
 	}
 	// Demote the dead voter first. The next step promotes the spare because a
 	// voter is missing, even if another server leads by then.
-	v.g.cfg.Log.Warn("a voter is dead, and loses its vote", "dead", lost, "heir", spares.ready, "surplus", surplus)
+	v.g.cfg.Log.Warn("a voter is dead, and loses its vote", "dead", lost, "replacement", spares.ready, "surplus", surplus)
 	if err := v.WithChangeLock(func() error { return v.Demote(ctx, lost) }); err != nil {
 		return false, err
 	}

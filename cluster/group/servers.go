@@ -91,7 +91,7 @@ func (v *Voters) Demote(ctx context.Context, id string) error {
 // only demotes, unless a non-voter is named as the replacement.
 //
 // Replace returns the errors of Promote, or NO_TARGET if no server can take the vote.
-func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err error) {
+func (v *Voters) Replace(ctx context.Context, id, with string) (replacement string, err error) {
 	err = v.WithChangeLock(func() error {
 		s, err := v.g.Server(id)
 		if err != nil {
@@ -104,24 +104,24 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 			return v.serverIsLeaderError(id)
 		}
 		if given, err := v.g.Server(with); v.Count() > v.wantedVoters() && (with == "" || err == nil && given.Voter) {
-			heir = with
+			replacement = with
 			return v.Demote(ctx, id)
 		}
-		if heir, err = v.chooseReplacement(ctx, id, with); err != nil {
+		if replacement, err = v.chooseReplacement(ctx, id, with); err != nil {
 			return err
 		}
 		if !v.g.SeemsAlive(id) {
 			if err := v.Demote(ctx, id); err != nil {
 				return err
 			}
-			return v.promote(ctx, heir)
+			return v.promote(ctx, replacement)
 		}
-		if err := v.promote(ctx, heir); err != nil {
+		if err := v.promote(ctx, replacement); err != nil {
 			return err
 		}
 		return v.Demote(ctx, id)
 	})
-	return heir, err
+	return replacement, err
 }
 
 // chooseReplacement returns the id of the server that is to get the vote of the voter named by id. If the argument with
@@ -217,11 +217,11 @@ func (v *Voters) promoteSpare(ctx context.Context, leaving string) error {
 	if v.Count() > v.wantedVoters() {
 		return nil
 	}
-	switch heirs := v.findSpares(ctx, leaving); {
-	case heirs.ready != "":
-		return v.promote(ctx, heirs.ready)
-	case heirs.late != "":
-		return wire.Errorf(wire.Code_RETRY, "server %s is to take over the vote, and has not caught up yet: retry in a moment", heirs.late)
+	switch found := v.findSpares(ctx, leaving); {
+	case found.ready != "":
+		return v.promote(ctx, found.ready)
+	case found.late != "":
+		return wire.Errorf(wire.Code_RETRY, "server %s is to take over the vote, and has not caught up yet: retry in a moment", found.late)
 	}
 	return nil
 }

@@ -64,7 +64,7 @@ func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire
 		if lost == "" {
 			break
 		}
-		heir, err := v.Replace(ctx, lost, "")
+		replacement, err := v.Replace(ctx, lost, "")
 		if wire.CodeOf(err) == wire.Code_NO_TARGET && v.findSpares(ctx, lost).late == "" {
 			break
 		}
@@ -74,7 +74,7 @@ func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire
 		v.g.cfg.Log.Warn(
 			"a spare got the vote of a node that is down or stopping, because another voter stops too",
 			"from", lost,
-			"heir", heir,
+			"replacement", replacement,
 		)
 	}
 	return &wire.VotesResp{}, nil

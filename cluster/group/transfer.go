@@ -64,15 +64,15 @@ func (g *Group) transferIf(ctx context.Context, check func(serverStatus) error) 
 		_, addr := g.Leader()
 		return ErrNotLeader(addr)
 	}
-	heir, err := g.chooseSuccessor(ctx, r, check)
+	newLeader, err := g.chooseSuccessor(ctx, r, check)
 	if err != nil {
 		return err
 	}
 	err = g.AwaitRaftCall(ctx, func() error {
 		g.trans.Expedite() // Raft refuses writes until the successor has the whole log
-		err := g.raft.LeadershipTransferToServer(raft.ServerID(heir.ID), raft.ServerAddress(heir.Addr)).Error()
+		err := g.raft.LeadershipTransferToServer(raft.ServerID(newLeader.ID), raft.ServerAddress(newLeader.Addr)).Error()
 		if err != nil {
-			r.recordFailedTransfer(heir.ID, g.raft.LastIndex())
+			r.recordFailedTransfer(newLeader.ID, g.raft.LastIndex())
 		}
 		return err
 	})

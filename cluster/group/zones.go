@@ -82,8 +82,8 @@ func (a *autopilot) spreadVotes(ctx context.Context, v *Voters) error {
 		"a zone had too many votes, and has lost one",
 		"from", move.from,
 		"zone", cfg.Zone(move.from),
-		"heir", move.to,
-		"heir_zone", cfg.Zone(move.to),
+		"replacement", move.to,
+		"replacement_zone", cfg.Zone(move.to),
 	)
 	return nil
 }

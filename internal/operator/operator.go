@@ -46,7 +46,7 @@ type Group interface {
 	Servers() []cluster.Server
 	RequestVoteCount(ctx context.Context) (cluster.Votes, error)
 	PromoteToVoter(ctx context.Context, id string) error
-	ReplaceVoter(ctx context.Context, id, with string) (heir string, err error)
+	ReplaceVoter(ctx context.Context, id, with string) (replacement string, err error)
 	RemoveServer(ctx context.Context, id string, leaving bool) error
 	TransferLeadership(ctx context.Context) error
 }

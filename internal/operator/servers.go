@@ -49,8 +49,8 @@ func (o *Operator) replaceVoter(ctx context.Context, req admin.ReplaceRequest) (
 			return admin.ServerChange{}, err
 		}
 	}
-	heir, err := o.cfg.Group.ReplaceVoter(ctx, id, with)
-	return admin.ServerChange{Node: o.cfg.Roster.WorkerName(id), Heir: o.cfg.Roster.WorkerName(heir)}, err
+	replacement, err := o.cfg.Group.ReplaceVoter(ctx, id, with)
+	return admin.ServerChange{Node: o.cfg.Roster.WorkerName(id), Replacement: o.cfg.Roster.WorkerName(replacement)}, err
 }
 
 // removeServer removes a server from Raft's configuration, and deletes its worker if that owns

@@ -840,17 +840,16 @@ func (x *HelloOK) GetNodes() []*NodeInfo {
 // bytes), nonce and instance (16 random bytes each), so that it can retry after a lost
 // response.
 type OpenReq struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Version    uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	ClusterId  []byte                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Session    string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
-	Secret     []byte                 `protobuf:"bytes,4,opt,name=secret,proto3" json:"secret,omitempty"`
-	Nonce      []byte                 `protobuf:"bytes,5,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Instance   []byte                 `protobuf:"bytes,6,opt,name=instance,proto3" json:"instance,omitempty"`
-	TtlUs      uint64                 `protobuf:"varint,7,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
-	Shared     bool                   `protobuf:"varint,8,opt,name=shared,proto3" json:"shared,omitempty"`
-	Again      bool                   `protobuf:"varint,9,opt,name=again,proto3" json:"again,omitempty"`            // an earlier copy of this request, perhaps at another node, may still take effect
-	Disposable bool                   `protobuf:"varint,19,opt,name=disposable,proto3" json:"disposable,omitempty"` // see OpenSession
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Version   uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	ClusterId []byte                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Session   string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
+	Secret    []byte                 `protobuf:"bytes,4,opt,name=secret,proto3" json:"secret,omitempty"`
+	Nonce     []byte                 `protobuf:"bytes,5,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Instance  []byte                 `protobuf:"bytes,6,opt,name=instance,proto3" json:"instance,omitempty"`
+	TtlUs     uint64                 `protobuf:"varint,7,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	Shared    bool                   `protobuf:"varint,8,opt,name=shared,proto3" json:"shared,omitempty"`
+	Again     bool                   `protobuf:"varint,9,opt,name=again,proto3" json:"again,omitempty"` // an earlier copy of this request, perhaps at another node, may still take effect
 	// credentials are passed to the application's authorization, for example a JSON Web
 	// Token.
 	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
@@ -948,13 +947,6 @@ func (x *OpenReq) GetShared() bool {
 func (x *OpenReq) GetAgain() bool {
 	if x != nil {
 		return x.Again
-	}
-	return false
-}
-
-func (x *OpenReq) GetDisposable() bool {
-	if x != nil {
-		return x.Disposable
 	}
 	return false
 }
@@ -3329,7 +3321,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12+\n" +
 	"\x04self\x18\x03 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04self\x12-\n" +
-	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xac\x03\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\x8c\x03\n" +
 	"\aOpenReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -3340,10 +3332,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\binstance\x18\x06 \x01(\fR\binstance\x12\x15\n" +
 	"\x06ttl_us\x18\a \x01(\x04R\x05ttlUs\x12\x16\n" +
 	"\x06shared\x18\b \x01(\bR\x06shared\x12\x14\n" +
-	"\x05again\x18\t \x01(\bR\x05again\x12\x1e\n" +
-	"\n" +
-	"disposable\x18\x13 \x01(\bR\n" +
-	"disposable\x12 \n" +
+	"\x05again\x18\t \x01(\bR\x05again\x12 \n" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12!\n" +
 	"\fidentity_tag\x18@ \x01(\tR\videntityTag\x12\x17\n" +
 	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\x12\x15\n" +

@@ -2165,9 +2165,7 @@ type Result struct {
 	StateBytes   uint64 `protobuf:"varint,14,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
 	OutboxPushes uint32 `protobuf:"varint,15,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"`
 	// Inherit: the indexes of the sessions that it has skipped, in rising order.
-	Skipped []uint32 `protobuf:"varint,70,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
-	// Open refused with RETRY: the disposable sessions that could make room for it.
-	Idle          []string `protobuf:"bytes,711,rep,name=idle,proto3" json:"idle,omitempty"`
+	Skipped       []uint32 `protobuf:"varint,70,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2347,13 +2345,6 @@ func (x *Result) GetOutboxPushes() uint32 {
 func (x *Result) GetSkipped() []uint32 {
 	if x != nil {
 		return x.Skipped
-	}
-	return nil
-}
-
-func (x *Result) GetIdle() []string {
-	if x != nil {
-		return x.Idle
 	}
 	return nil
 }
@@ -3190,15 +3181,9 @@ type OpenSession struct {
 	// again is set if another node may have a copy of this Open. A refusal that could pass is then remembered, and
 	// all copies get it.
 	Again bool `protobuf:"varint,700,opt,name=again,proto3" json:"again,omitempty"`
-	// disposable lets a later Open of the same identity end the session, to stay within the identity's quota.
-	Disposable bool `protobuf:"varint,711,opt,name=disposable,proto3" json:"disposable,omitempty"`
-	// token names the API token of the back end that opens the session, whose quota and prefix apply.
-	Token string `protobuf:"bytes,712,opt,name=token,proto3" json:"token,omitempty"`
-	// The log does not know of listeners and queries. So an Open that needs room is first refused with RETRY and
-	// Result.idle. Its next copy sets checked, and lists in unused those of the idle sessions that it may end.
-	Checked       bool     `protobuf:"varint,713,opt,name=checked,proto3" json:"checked,omitempty"`
-	Unused        []string `protobuf:"bytes,714,rep,name=unused,proto3" json:"unused,omitempty"`
-	IsNew         bool     `protobuf:"varint,720,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"` // as in SessionRow
+	// token names the API token of the back end that opens the session, whose quota applies.
+	Token         string `protobuf:"bytes,712,opt,name=token,proto3" json:"token,omitempty"`
+	IsNew         bool   `protobuf:"varint,720,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"` // as in SessionRow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3312,32 +3297,11 @@ func (x *OpenSession) GetAgain() bool {
 	return false
 }
 
-func (x *OpenSession) GetDisposable() bool {
-	if x != nil {
-		return x.Disposable
-	}
-	return false
-}
-
 func (x *OpenSession) GetToken() string {
 	if x != nil {
 		return x.Token
 	}
 	return ""
-}
-
-func (x *OpenSession) GetChecked() bool {
-	if x != nil {
-		return x.Checked
-	}
-	return false
-}
-
-func (x *OpenSession) GetUnused() []string {
-	if x != nil {
-		return x.Unused
-	}
-	return nil
 }
 
 func (x *OpenSession) GetIsNew() bool {
@@ -5790,8 +5754,6 @@ type StreamRecord struct {
 	Taken      uint64 `protobuf:"varint,5,opt,name=taken,proto3" json:"taken,omitempty"`                             // the client's messages that have taken effect, including the end of its messages
 	InputEnded bool   `protobuf:"varint,6,opt,name=input_ended,json=inputEnded,proto3" json:"input_ended,omitempty"` // the client has ended its messages
 	Continued  uint64 `protobuf:"varint,7,opt,name=continued,proto3" json:"continued,omitempty"`                     // the pieces in the list, also the trimmed ones, that do not end a message
-	Unfinished bool   `protobuf:"varint,12,opt,name=unfinished,proto3" json:"unfinished,omitempty"`                  // the last piece does not end its message
-	InMemory   bool   `protobuf:"varint,13,opt,name=in_memory,json=inMemory,proto3" json:"in_memory,omitempty"`      // an app feeds the stream from its memory of the session
 	// The remaining fields are set when the stream closes, or later. The timer is removed when both flags are set.
 	End           *StreamEnd `protobuf:"bytes,8,opt,name=end,proto3" json:"end,omitempty"`
 	Sent          uint64     `protobuf:"varint,9,opt,name=sent,proto3" json:"sent,omitempty"`                       // the number of messages for the client
@@ -5873,20 +5835,6 @@ func (x *StreamRecord) GetContinued() uint64 {
 		return x.Continued
 	}
 	return 0
-}
-
-func (x *StreamRecord) GetUnfinished() bool {
-	if x != nil {
-		return x.Unfinished
-	}
-	return false
-}
-
-func (x *StreamRecord) GetInMemory() bool {
-	if x != nil {
-		return x.InMemory
-	}
-	return false
 }
 
 func (x *StreamRecord) GetEnd() *StreamEnd {
@@ -6825,7 +6773,6 @@ type BeginRestore struct {
 	SecretHash    []byte `protobuf:"bytes,7,opt,name=secret_hash,json=secretHash,proto3" json:"secret_hash,omitempty"`
 	TtlUs         uint64 `protobuf:"varint,8,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
 	Shared        bool   `protobuf:"varint,9,opt,name=shared,proto3" json:"shared,omitempty"`
-	Disposable    bool   `protobuf:"varint,10,opt,name=disposable,proto3" json:"disposable,omitempty"`
 	Identity      string `protobuf:"bytes,11,opt,name=identity,proto3" json:"identity,omitempty"`
 	Address       []byte `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
 	Token         string `protobuf:"bytes,13,opt,name=token,proto3" json:"token,omitempty"`
@@ -6918,13 +6865,6 @@ func (x *BeginRestore) GetTtlUs() uint64 {
 func (x *BeginRestore) GetShared() bool {
 	if x != nil {
 		return x.Shared
-	}
-	return false
-}
-
-func (x *BeginRestore) GetDisposable() bool {
-	if x != nil {
-		return x.Disposable
 	}
 	return false
 }
@@ -7336,7 +7276,7 @@ func (x *Assign) GetProcessEnded() bool {
 type Inherit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sessions      []*PlannedMove         `protobuf:"bytes,1,rep,name=sessions,proto3" json:"sessions,omitempty"` // sorted by session, each with the epoch that ends; at most IdleBatchMax
-	Heirs         []*Owner               `protobuf:"bytes,2,rep,name=heirs,proto3" json:"heirs,omitempty"`
+	NewOwners     []*Owner               `protobuf:"bytes,2,rep,name=new_owners,json=newOwners,proto3" json:"new_owners,omitempty"`
 	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	By            string                 `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
 	ProcessEnded  bool                   `protobuf:"varint,5,opt,name=process_ended,json=processEnded,proto3" json:"process_ended,omitempty"` // as in Assign
@@ -7376,9 +7316,9 @@ func (x *Inherit) GetSessions() []*PlannedMove {
 	return nil
 }
 
-func (x *Inherit) GetHeirs() []*Owner {
+func (x *Inherit) GetNewOwners() []*Owner {
 	if x != nil {
-		return x.Heirs
+		return x.NewOwners
 	}
 	return nil
 }
@@ -13681,8 +13621,7 @@ type SessionRow struct {
 	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                                       // oldest first, bounded
 	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                                  // the active migration, 0: none
 	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                          // charged against the byte budget
-	Disposable     bool                   `protobuf:"varint,811,opt,name=disposable,proto3" json:"disposable,omitempty"`                               // as in OpenSession
-	Token          string                 `protobuf:"bytes,812,opt,name=token,proto3" json:"token,omitempty"`                                          // likewise
+	Token          string                 `protobuf:"bytes,812,opt,name=token,proto3" json:"token,omitempty"`                                          // as in OpenSession
 	Timers         []*Timer               `protobuf:"bytes,130,rep,name=timers,proto3" json:"timers,omitempty"`                                        // sorted by id
 	Members        []*Member              `protobuf:"bytes,131,rep,name=members,proto3" json:"members,omitempty"`                                      // sorted by id
 	Closing        bool                   `protobuf:"varint,132,opt,name=closing,proto3" json:"closing,omitempty"`                                     // a handler has closed the session: its owner runs no other handler, and proposes Close
@@ -13867,13 +13806,6 @@ func (x *SessionRow) GetBytes() uint64 {
 		return x.Bytes
 	}
 	return 0
-}
-
-func (x *SessionRow) GetDisposable() bool {
-	if x != nil {
-		return x.Disposable
-	}
-	return false
 }
 
 func (x *SessionRow) GetToken() string {
@@ -17880,7 +17812,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rbegin_erasure\x18\xf0\x04 \x01(\v2\x1b.baton.wire.v1.BeginErasureH\x00R\fbeginErasure\x12C\n" +
 	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasure\x12C\n" +
 	"\rrenew_session\x18\x80\x05 \x01(\v2\x1b.baton.wire.v1.RenewSessionH\x00R\frenewSessionB\x06\n" +
-	"\x04kind\"\xa9\x06\n" +
+	"\x04kind\"\x94\x06\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -17905,8 +17837,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vstate_bytes\x18\x0e \x01(\x04R\n" +
 	"stateBytes\x12#\n" +
 	"\routbox_pushes\x18\x0f \x01(\rR\foutboxPushes\x12\x18\n" +
-	"\askipped\x18F \x03(\rR\askipped\x12\x13\n" +
-	"\x04idle\x18\xc7\x05 \x03(\tR\x04idle\"\xac\x03\n" +
+	"\askipped\x18F \x03(\rR\askipped\"\xac\x03\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
 	"\vsecret_hash\x18\x02 \x01(\fR\n" +
@@ -17984,7 +17915,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\x05 \x01(\tR\x02by\"@\n" +
 	"\fRemoveWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
-	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\xdb\x03\n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"\x86\x03\n" +
 	"\vOpenSession\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1f\n" +
@@ -17999,13 +17930,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\x8c\x01 \x01(\tR\bidentity\x12\x19\n" +
 	"\aaddress\x18\x8d\x01 \x01(\fR\aaddress\x12\x1c\n" +
 	"\tissued_us\x18\x8e\x01 \x01(\x03R\bissuedUs\x12\x15\n" +
-	"\x05again\x18\xbc\x05 \x01(\bR\x05again\x12\x1f\n" +
-	"\n" +
-	"disposable\x18\xc7\x05 \x01(\bR\n" +
-	"disposable\x12\x15\n" +
-	"\x05token\x18\xc8\x05 \x01(\tR\x05token\x12\x19\n" +
-	"\achecked\x18\xc9\x05 \x01(\bR\achecked\x12\x17\n" +
-	"\x06unused\x18\xca\x05 \x03(\tR\x06unused\x12\x16\n" +
+	"\x05again\x18\xbc\x05 \x01(\bR\x05again\x12\x15\n" +
+	"\x05token\x18\xc8\x05 \x01(\tR\x05token\x12\x16\n" +
 	"\x06is_new\x18\xd0\x05 \x01(\bR\x05isNew\"\xfe\x02\n" +
 	"\x06Attach\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
@@ -18230,7 +18156,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
 	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x18\n" +
 	"\awaiting\x18\x11 \x01(\tR\awaiting\x12#\n" +
-	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\"\x82\x03\n" +
+	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\"\xc5\x02\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1f\n" +
@@ -18240,11 +18166,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05taken\x18\x05 \x01(\x04R\x05taken\x12\x1f\n" +
 	"\vinput_ended\x18\x06 \x01(\bR\n" +
 	"inputEnded\x12\x1c\n" +
-	"\tcontinued\x18\a \x01(\x04R\tcontinued\x12\x1e\n" +
-	"\n" +
-	"unfinished\x18\f \x01(\bR\n" +
-	"unfinished\x12\x1b\n" +
-	"\tin_memory\x18\r \x01(\bR\binMemory\x12*\n" +
+	"\tcontinued\x18\a \x01(\x04R\tcontinued\x12*\n" +
 	"\x03end\x18\b \x01(\v2\x18.baton.wire.v1.StreamEndR\x03end\x12\x12\n" +
 	"\x04sent\x18\t \x01(\x04R\x04sent\x12\x1a\n" +
 	"\breleased\x18\n" +
@@ -18334,7 +18256,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\">\n" +
 	"\fCloseUnowned\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x8b\x03\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xeb\x02\n" +
 	"\fBeginRestore\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1c\n" +
@@ -18346,11 +18268,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vsecret_hash\x18\a \x01(\fR\n" +
 	"secretHash\x12\x15\n" +
 	"\x06ttl_us\x18\b \x01(\x04R\x05ttlUs\x12\x16\n" +
-	"\x06shared\x18\t \x01(\bR\x06shared\x12\x1e\n" +
-	"\n" +
-	"disposable\x18\n" +
-	" \x01(\bR\n" +
-	"disposable\x12\x1a\n" +
+	"\x06shared\x18\t \x01(\bR\x06shared\x12\x1a\n" +
 	"\bidentity\x18\v \x01(\tR\bidentity\x12\x18\n" +
 	"\aaddress\x18\f \x01(\fR\aaddress\x12\x14\n" +
 	"\x05token\x18\r \x01(\tR\x05token\x12#\n" +
@@ -18389,10 +18307,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x1b\n" +
 	"\treturn_us\x18\x06 \x01(\x04R\breturnUs\x12#\n" +
-	"\rprocess_ended\x18\a \x01(\bR\fprocessEnded\"\xba\x01\n" +
+	"\rprocess_ended\x18\a \x01(\bR\fprocessEnded\"\xc3\x01\n" +
 	"\aInherit\x126\n" +
-	"\bsessions\x18\x01 \x03(\v2\x1a.baton.wire.v1.PlannedMoveR\bsessions\x12*\n" +
-	"\x05heirs\x18\x02 \x03(\v2\x14.baton.wire.v1.OwnerR\x05heirs\x12\x16\n" +
+	"\bsessions\x18\x01 \x03(\v2\x1a.baton.wire.v1.PlannedMoveR\bsessions\x123\n" +
+	"\n" +
+	"new_owners\x18\x02 \x03(\v2\x14.baton.wire.v1.OwnerR\tnewOwners\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12#\n" +
 	"\rprocess_ended\x18\x05 \x01(\bR\fprocessEnded\"T\n" +
@@ -19000,7 +18919,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\x04R\tmigration\x12\x19\n" +
 	"\bpause_us\x18\t \x01(\x04R\apauseUs\x12#\n" +
 	"\rprocess_ended\x18\n" +
-	" \x01(\bR\fprocessEnded\"\xd3\v\n" +
+	" \x01(\bR\fprocessEnded\"\xb2\v\n" +
 	"\n" +
 	"SessionRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -19026,10 +18945,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06change\x18\x10 \x01(\x04R\x06change\x124\n" +
 	"\ahistory\x18\x11 \x03(\v2\x1a.baton.wire.v1.OwnerChangeR\ahistory\x12\x1c\n" +
 	"\tmigration\x18\x12 \x01(\x04R\tmigration\x12\x14\n" +
-	"\x05bytes\x18\x13 \x01(\x04R\x05bytes\x12\x1f\n" +
-	"\n" +
-	"disposable\x18\xab\x06 \x01(\bR\n" +
-	"disposable\x12\x15\n" +
+	"\x05bytes\x18\x13 \x01(\x04R\x05bytes\x12\x15\n" +
 	"\x05token\x18\xac\x06 \x01(\tR\x05token\x12-\n" +
 	"\x06timers\x18\x82\x01 \x03(\v2\x14.baton.wire.v1.TimerR\x06timers\x120\n" +
 	"\amembers\x18\x83\x01 \x03(\v2\x15.baton.wire.v1.MemberR\amembers\x12\x19\n" +
@@ -19891,7 +19807,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	39,  // 163: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
 	18,  // 164: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
 	94,  // 165: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 166: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
+	18,  // 166: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
 	18,  // 167: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
 	18,  // 168: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
 	2,   // 169: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason

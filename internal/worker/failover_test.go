@@ -16,7 +16,7 @@ func (w *world) failOver() {
 	w.leases.grant("b", time.Second)
 	w.fence("a")
 	w.must(&wire.Command{Kind: &wire.Command_Inherit{Inherit: &wire.Inherit{
-		Sessions: []*wire.PlannedMove{{Session: "s", Epoch: w.row("s").GetEpoch()}}, Heirs: []*wire.Owner{w.workers["b"].selfAsOwner()},
+		Sessions: []*wire.PlannedMove{{Session: "s", Epoch: w.row("s").GetEpoch()}}, NewOwners: []*wire.Owner{w.workers["b"].selfAsOwner()},
 	}}})
 	synctest.Wait()
 }

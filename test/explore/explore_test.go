@@ -35,7 +35,7 @@ var scopes = []scope{
 	{name: "a move", nodes: 2, clients: 1, plan: "r", moves: 1},
 	{name: "a move of a detached session", nodes: 2, clients: 1, moves: 1, gone: 1},
 	{name: "a move under writes", nodes: 2, clients: 1, plan: "w", moves: 1},
-	{name: "an heir", nodes: 2, clients: 1, plan: "wr", fences: 1, inherits: 1},
+	{name: "a new owner", nodes: 2, clients: 1, plan: "wr", fences: 1, inherits: 1},
 	{name: "a batch", nodes: 2, clients: 1, plan: "r", moves: 1, batches: 1},
 }
 
@@ -62,14 +62,14 @@ var wide = []scope{
 	{name: "three nodes and a fence", nodes: 3, clients: 1, plan: "w", fences: 1},
 	{name: "readers, a writer and a proof", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", crashes: 1, proofs: 1},
 	{name: "readers, a writer and a fence", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", fences: 1},
-	{name: "an heir and a stream that breaks", nodes: 2, clients: 1, plan: "wr", fences: 1, cuts: 1, inherits: 1},
-	{name: "an heir and a client that goes", nodes: 2, clients: 1, plan: "w", fences: 1, gone: 1, ticks: 1, inherits: 1},
-	{name: "an heir of two clients", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", fences: 1, inherits: 1},
-	{name: "an heir that dies", nodes: 2, clients: 1, plan: "w", fences: 1, crashes: 1, inherits: 1},
-	{name: "an heir and what comes late", nodes: 2, clients: 1, plan: "wr", crashes: 1, copies: 1, inherits: 1},
-	{name: "an heir and an alarm", nodes: 2, clients: 1, plan: "w", alarms: 1, fences: 1, inherits: 1},
-	{name: "an heir and a move", nodes: 2, clients: 1, plan: "r", moves: 1, inherits: hasInherited},
-	{name: "an heir and a batch", nodes: 2, clients: 1, plan: "r", moves: 1, inherits: hasInherited, batches: 1},
+	{name: "a new owner and a stream that breaks", nodes: 2, clients: 1, plan: "wr", fences: 1, cuts: 1, inherits: 1},
+	{name: "a new owner and a client that goes", nodes: 2, clients: 1, plan: "w", fences: 1, gone: 1, ticks: 1, inherits: 1},
+	{name: "a new owner of two clients", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", fences: 1, inherits: 1},
+	{name: "a new owner that dies", nodes: 2, clients: 1, plan: "w", fences: 1, crashes: 1, inherits: 1},
+	{name: "a new owner and what comes late", nodes: 2, clients: 1, plan: "wr", crashes: 1, copies: 1, inherits: 1},
+	{name: "a new owner and an alarm", nodes: 2, clients: 1, plan: "w", alarms: 1, fences: 1, inherits: 1},
+	{name: "a new owner and a move", nodes: 2, clients: 1, plan: "r", moves: 1, inherits: hasInherited},
+	{name: "a new owner and a batch", nodes: 2, clients: 1, plan: "r", moves: 1, inherits: hasInherited, batches: 1},
 }
 
 // deep are searched as far as the limit goes.

@@ -460,7 +460,7 @@ func (b *book) command(c cmd) *wire.Command {
 		}
 	case kInherit:
 		return &wire.Command{Kind: &wire.Command_Inherit{Inherit: &wire.Inherit{
-			Sessions: []*wire.PlannedMove{{Session: session, Epoch: uint64(c.epoch)}}, Heirs: []*wire.Owner{owner(c.to, c.toInc)},
+			Sessions: []*wire.PlannedMove{{Session: session, Epoch: uint64(c.epoch)}}, NewOwners: []*wire.Owner{owner(c.to, c.toInc)},
 		}}}
 	case kAttach:
 		return &wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{

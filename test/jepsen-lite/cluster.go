@@ -41,7 +41,7 @@ type cluster struct {
 	admin   *admin.Client   // asks any node
 	each    []*admin.Client // asks one
 
-	// moveOfVoteFailed is set if a Replace has failed. It may have promoted the heir without demoting the voter.
+	// moveOfVoteFailed is set if a Replace has failed. It may have promoted the replacement without demoting the voter.
 	moveOfVoteFailed atomic.Bool
 
 	mu        sync.Mutex

@@ -195,7 +195,7 @@ func (c *cluster) MoveVote(ctx context.Context, pick uint64) (what string, err e
 		c.moveOfVoteFailed.Store(true)
 		return from, err
 	}
-	return from + " to " + change.Heir, nil
+	return from + " to " + change.Replacement, nil
 }
 
 // Drain starts to empty node i.

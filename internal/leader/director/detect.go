@@ -93,14 +93,14 @@ type firstSeen struct {
 //     the incarnation. Withdrawals stop only reads under the lease: without the fence, the old owner could still commit
 //     writes, and the store would refuse step 5. The store refuses the fence if the voters have changed since the poll,
 //     because the new voters could grant a lease.
-//  5. Inherit (queueAssignments, store/inherit.go). The director commits a new owner, the heir, and a new epoch for up
+//  5. Inherit (queueAssignments, store/inherit.go). The director commits a new owner and a new epoch for up
 //     to 1,024 sessions in one command, beginning with the sessions in use. Until then nobody serves them. No state is
-//     copied, because the heir has a replica. The clients stay attached in the log; otherwise each client would need a
+//     copied, because the new owner has a replica. The clients stay attached in the log; otherwise each client would need a
 //     commit to return, and all of them at once.
-//  6. Return of the clients (internal/worker/failover.go, on each session's actor). A client connects to the heir, and
+//  6. Return of the clients (internal/worker/failover.go, on each session's actor). A client connects to the new owner, and
 //     repeats its unanswered requests under the same numbers. The deduplication window was committed with each write,
-//     so the heir runs only the requests that had not taken effect. Without the repeat a call could be lost, and under
-//     a new number it could take effect twice. The heir detaches the clients that do not return, which would otherwise
+//     so the new owner runs only the requests that had not taken effect. Without the repeat a call could be lost, and under
+//     a new number it could take effect twice. The new owner detaches the clients that do not return, which would otherwise
 //     keep their sessions from expiring.
 //
 // If the node's supervisor proves that the process has ended, nothing can answer reads any more, and steps 2 and 3 are

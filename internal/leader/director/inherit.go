@@ -60,10 +60,10 @@ func (p *placer) assignCommands(s *store.Reader, list []assignment, by string) (
 // inherit adds an assignment to an Inherit.
 func (a *assigning) inherit(next assignment) {
 	c := a.cmd.GetInherit()
-	to := slices.IndexFunc(c.Heirs, func(o *wire.Owner) bool { return o.GetIncarnation() == next.to.GetIncarnation() })
+	to := slices.IndexFunc(c.NewOwners, func(o *wire.Owner) bool { return o.GetIncarnation() == next.to.GetIncarnation() })
 	if to < 0 {
-		to = len(c.Heirs)
-		c.Heirs = append(c.Heirs, next.to)
+		to = len(c.NewOwners)
+		c.NewOwners = append(c.NewOwners, next.to)
 	}
 	c.Sessions = append(c.Sessions, &wire.PlannedMove{Session: next.was.ID, Epoch: next.was.Epoch, To: uint32(to)})
 	a.list = append(a.list, next)

@@ -20,7 +20,7 @@ import (
 
 func isAssign(c *wire.Command) bool { return c.GetAssign() != nil || c.GetInherit() != nil }
 
-// inheritedSessions returns the sessions that the Inherit commands among cmds give to their heirs.
+// inheritedSessions returns the sessions that the Inherit commands among cmds give to their new owners.
 func inheritedSessions(cmds ...*wire.Command) (sessions []string) {
 	for _, c := range cmds {
 		for _, planned := range c.GetInherit().GetSessions() {

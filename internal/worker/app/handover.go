@@ -57,10 +57,10 @@ func (o *handover) complete() {
 	}
 }
 
-// heir returns the app to which the room is being handed over, or was handed over within handoverEvery. Only that app
-// may host the room now. heir returns nil if there is no such app, or if that app is leaving or gone; then any app may
+// nextHost returns the app to which the room is being handed over, or was handed over within handoverEvery. Only that app
+// may host the room now. nextHost returns nil if there is no such app, or if that app is leaving or gone; then any app may
 // host the room.
-func (o *handover) heir() *conn {
+func (o *handover) nextHost() *conn {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.isCurrent() || o.to.ctx.Err() != nil || o.to.leaving.Load() {
@@ -69,11 +69,11 @@ func (o *handover) heir() *conn {
 	return o.to
 }
 
-// heirOf returns the app for which a pending or recent handover reserves the session's room, or nil if any app may host
+// nextHostOf returns the app for which a pending or recent handover reserves the session's room, or nil if any app may host
 // the room.
-func (hs *hostings) heirOf(session string) *conn {
+func (hs *hostings) nextHostOf(session string) *conn {
 	if h := hs.find(session); h != nil {
-		return h.handover.heir()
+		return h.handover.nextHost()
 	}
 	return nil
 }

@@ -105,7 +105,7 @@ func (h *hosting) serve() bool {
 	defer func() { <-h.serving }()
 	h.handover.complete()
 	app, err := h.pool.choose(h.room.Session, kindRoom, "")
-	if heir := h.handover.heir(); err != nil || h.isSuspended.Load() || heir != nil && heir != app.conn {
+	if next := h.handover.nextHost(); err != nil || h.isSuspended.Load() || next != nil && next != app.conn {
 		return false
 	}
 	ctx, cancel := context.WithCancel(app.conn.ctx)

@@ -393,7 +393,7 @@ func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best 
 			weight = math.MaxUint64
 		} else if kind == kindRoom && c.isFull() {
 			weight = 0
-		} else if kind == kindRoom && c == p.hostings.heirOf(session) {
+		} else if kind == kindRoom && c == p.hostings.nextHostOf(session) {
 			weight = math.MaxUint64
 		}
 		if !ok {

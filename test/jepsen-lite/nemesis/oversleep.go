@@ -11,12 +11,12 @@ import (
 // Faults of owners that are stopped until others own what they owned.
 
 const (
-	// heirHead is for how long the new owner answers, writes too, before the old one
+	// newOwnerHeadStart is for how long the new owner answers, writes too, before the old one
 	// goes on.
-	heirHead = 300 * time.Millisecond
-	// heirLimit is how long a failover may take; where there is none, the owner goes on.
-	heirLimit = 6 * time.Second
-	heirEvery = 50 * time.Millisecond
+	newOwnerHeadStart = 300 * time.Millisecond
+	// failoverLimit is how long a failover may take; where there is none, the owner goes on.
+	failoverLimit = 6 * time.Second
+	failoverPoll  = 50 * time.Millisecond
 	// lateHead is for how long an owner answers a client host whose answers are held
 	// up before it is stopped.
 	lateHead = 100 * time.Millisecond
@@ -55,7 +55,7 @@ func (r *Runner) oversleep(ctx context.Context, f Fault, rng *rand.Rand) {
 		if id, node, ok := r.shared(ctx, rng.Uint64()); ok {
 			r.outlast(ctx, id, node, rng)
 		}
-		sleep(ctx, heirHead)
+		sleep(ctx, newOwnerHeadStart)
 	}
 }
 
@@ -74,15 +74,15 @@ func (r *Runner) outlast(ctx context.Context, id string, node int, rng *rand.Ran
 	}
 	undo := r.force(hops)
 	found := r.succeeded(ctx, id, node)
-	sleep(ctx, heirHead)
+	sleep(ctx, newOwnerHeadStart)
 	r.try(r.World.Resume(node), "resume %s, succeeded: %v", name, found)
-	sleep(ctx, heirHead) // it answers
+	sleep(ctx, newOwnerHeadStart) // it answers
 	undo()
 }
 
 // succeeded waits until another node owns the session.
 func (r *Runner) succeeded(ctx context.Context, id string, node int) bool {
-	for limit := r.Now() + int64(heirLimit); r.Now() < limit && sleep(ctx, heirEvery); {
+	for limit := r.Now() + int64(failoverLimit); r.Now() < limit && sleep(ctx, failoverPoll); {
 		ask, cancel := context.WithTimeout(ctx, time.Second)
 		now, err := r.World.OwnerOf(ask, id, (node+1)%r.World.Nodes())
 		cancel()

@@ -95,16 +95,16 @@ function followMoves(doc: Y.Doc): void {
       continue
     }
     const successors = descendantsOf(rootOf(doc)).filter(subdoc => subdoc.guid === former.guid)
-    const heir = successors.find(subdoc => providers.get(subdoc)?.owner.isDestroyed() === false)
-    if (heir && isStranded(former)) handOver(former, heir)
+    const replacement = successors.find(subdoc => providers.get(subdoc)?.owner.isDestroyed() === false)
+    if (replacement && isStranded(former)) handOver(former, replacement)
     else if (successors.length > 0) adopt(parentOf(successors[0]!)!, former)
   }
 }
 
-function handOver(former: Y.Doc, heir: Y.Doc): void {
+function handOver(former: Y.Doc, replacement: Y.Doc): void {
   formersOf(former).delete(former)
-  Y.applyUpdate(heir, Y.encodeStateAsUpdate(former))
-  for (const nested of unloadedOf(former)) adopt(heir, nested)
+  Y.applyUpdate(replacement, Y.encodeStateAsUpdate(former))
+  for (const nested of unloadedOf(former)) adopt(replacement, nested)
   families.get(former)!.clear()
   families.get(parentOf(former)!)?.delete(former)
   providers.get(former)?.provider.destroy()

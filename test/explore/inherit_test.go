@@ -5,7 +5,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// An heir's part, modelled after failover.go of package worker. Whether a replica lets a client resume is decided by
+// A new owner's part, modelled after failover.go of package worker. Whether a replica lets a client resume is decided by
 // store.ResumeInherited itself.
 
 // inheritedFirst is the small number for wire.InheritedFirst.
