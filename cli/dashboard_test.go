@@ -28,7 +28,7 @@ func checkDashboard(t *testing.T, a *admin.Client) {
 	}
 	for _, path := range []string{"/", "/main.js", "/api/top?window=5m", "/api/report?window=5m", "/api/jobs", "/api/sessions"} {
 		get("[::1]:7480", path, http.StatusOK)
-		get("stranger.example", path, http.StatusForbidden)
+		get("other.example", path, http.StatusForbidden)
 	}
 	get("localhost", "/api/session?id=unknown", http.StatusNotFound)
 	var st admin.Status

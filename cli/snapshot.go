@@ -143,7 +143,7 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		Short: "Make a new cluster of a backup",
 		Long: "Prepares the data directory of a new cluster's first node, and prints the next commands. To restore\n" +
 			"sessions into a running cluster, use `baton session restore`. The new cluster has an identity\n" +
-			"and keys of its own: the former one, should it live, is a stranger to it, and clients of the two must\n" +
+			"and keys of its own: the former one, should it live, is a separate cluster, and clients of the two must\n" +
 			"not be mixed. What was acknowledged after the backup is lost. Sessions are detached and get owners\n" +
 			"six seconds after the start, when nothing of the former cluster can serve them any more.\n" +
 			"If the restore fails or is interrupted, run it again.\n\n" + snapshotSourceHelp,

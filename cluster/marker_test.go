@@ -158,7 +158,7 @@ func TestMajorityIsOfVoters(t *testing.T) {
 	if ask(voter, 1) {
 		t.Error("a voter of another term counts")
 	}
-	if ask(leader.id.ID, 0) || ask("stranger", 0) || ask("", 0) {
+	if ask(leader.id.ID, 0) || ask("unknown", 0) || ask("", 0) {
 		t.Error("one that is no other voter counts")
 	}
 }

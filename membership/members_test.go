@@ -282,8 +282,8 @@ func TestThreeNodesFindEachOtherAndOneDies(t *testing.T) {
 	d.stop()
 	a.await("c", Dead, "")
 	b.await("c", Dead, "")
-	if _, known := a.Alive("stranger"); known {
-		t.Error("a stranger is known")
+	if _, known := a.Alive("unknown"); known {
+		t.Error("a node that never joined is known")
 	}
 }
 
@@ -423,7 +423,7 @@ func TestKeysAreReplaced(t *testing.T) {
 	}
 }
 
-func TestStrangersAreNotTakenIn(t *testing.T) {
+func TestForeignNodesAreNotTakenIn(t *testing.T) {
 	c := newTestCluster(t)
 	a := c.start("a", nil)
 	a.cluster.Store("cluster-1")

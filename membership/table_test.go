@@ -69,8 +69,8 @@ func TestTableSuspects(t *testing.T) {
 	if a, b := stateOf(tab, "a"), stateOf(tab, "b"); a != Dead || b != Left {
 		t.Errorf("%s, %s; want dead, left", a, b)
 	}
-	tab.NotifyPingComplete(node("stranger", meta{}), 0, nil)
-	if stateOf(tab, "stranger") != "" {
+	tab.NotifyPingComplete(node("unknown", meta{}), 0, nil)
+	if stateOf(tab, "unknown") != "" {
 		t.Error("a ping made a member")
 	}
 }
@@ -187,7 +187,7 @@ func FuzzDecodeMeta(f *testing.F) {
 	})
 }
 
-// Garbage from strangers must not fill the disk with log lines.
+// Garbage from unauthenticated senders must not fill the disk with log lines.
 func TestLogIsLimited(t *testing.T) {
 	var out bytes.Buffer
 	clock := &handClock{now: time.Hour}

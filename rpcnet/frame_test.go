@@ -74,7 +74,7 @@ func TestFrameCutShort(t *testing.T) {
 	}
 }
 
-// A stranger's word about a length must not become our memory.
+// A length that an unauthenticated client announces must not be allocated.
 func TestFrameAllocatesOnlyWhatArrives(t *testing.T) {
 	header := binary.BigEndian.AppendUint32(nil, 16<<20)
 	r := &largestReader{Reader: bytes.NewReader(header)}

@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
-// strangerStreamsMax is how many streams of a connection are served at once until its first login.
-const strangerStreamsMax = 16
+// unauthenticatedStreamsMax is how many streams of a connection are served at once until its first login.
+const unauthenticatedStreamsMax = 16
 
 // lobby holds back the streams of a connection that has not logged in. They wait without a goroutine, and are not refused,
 // because an honest client that returns opens the streams of all its sessions at once.
@@ -55,7 +55,7 @@ func (l *lobby) update(change func()) {
 func (l *lobby) next() MuxStream {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for !l.isClosed && (len(l.waiting) == 0 || l.served >= strangerStreamsMax) {
+	for !l.isClosed && (len(l.waiting) == 0 || l.served >= unauthenticatedStreamsMax) {
 		l.changed.Wait()
 	}
 	if len(l.waiting) == 0 {

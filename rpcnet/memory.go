@@ -12,7 +12,7 @@ import (
 )
 
 // What connections and streams count in ServerConfig.Budget, beside their buffers. The figures are estimates that include
-// the stacks of goroutines. test/bench/strangers compares them with a node's memory.
+// the stacks of goroutines. test/bench/abuse compares them with a node's memory.
 const (
 	quicConnBytes      = 88 << 10
 	streamBytes        = 12 << 10
@@ -33,7 +33,7 @@ func (st *Stream) CountMemory(bytes int) { st.holding.Grow(bytes) }
 // counters. See also unreadFrames.
 
 const (
-	// A stranger's QUIC connection counts receivedByteCost for each byte that has arrived beyond handshakeBytes, because
+	// An unauthenticated QUIC connection counts receivedByteCost for each byte that has arrived beyond handshakeBytes, because
 	// data that arrives out of order takes more memory than its size.
 	receivedByteCost = 32
 	handshakeBytes   = 8 << 10
@@ -42,7 +42,7 @@ const (
 	unsentBytesMax = 64 << 10
 )
 
-// countReceived counts the packets of a stranger's connection until ctx ends. It uses the system's clock, as QUIC does.
+// countReceived counts the packets of an unauthenticated connection until ctx ends. It uses the system's clock, as QUIC does.
 func countReceived(ctx context.Context, qc quicConn, h *connlimit.Holding) {
 	var received connlimit.Gauge
 	for env.Sleep(ctx, env.OSClock{}, countEvery) == nil {

@@ -25,7 +25,7 @@ import (
 func newSmallNode(t *testing.T) (*fakeNode, *connlimit.Budget) {
 	limits := connlimit.Limits{Bytes: 4 << 20}
 	budget := connlimit.NewBudget(
-		connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
+		connlimit.Config{Unauthenticated: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
 	)
 	return newFakeCluster(t, 1, func(c *ServerConfig) {
 		c.Budget = budget
@@ -70,8 +70,8 @@ func TestUsersHaveASum(t *testing.T) {
 			})
 			_ = qc.CloseWithError(0, "")
 			rig.ShortTimeout.Eventually(t, "all memory is given back", func() bool {
-				strangers, users := budget.Stats()
-				return strangers.Bytes+users.Bytes == 0
+				unauthenticated, users := budget.Stats()
+				return unauthenticated.Bytes+users.Bytes == 0
 			})
 		})
 	}
@@ -117,8 +117,8 @@ func TestUnreadFramesAreCounted(t *testing.T) {
 	_, err = qs.Write(slices.Concat(openBytes(t, "s"), requestBytes(t, &wire.Request{Seq: 1, Method: "pause"}), make([]byte, unreadBytes)))
 	rig.Must(t, err)
 	rig.ShortTimeout.Eventually(t, "the frames count", func() bool {
-		strangers, users := budget.Stats()
-		return strangers.Bytes == 0 && users.Bytes > quicConnBytes+streamBytes+unreadBytes
+		unauthenticated, users := budget.Stats()
+		return unauthenticated.Bytes == 0 && users.Bytes > quicConnBytes+streamBytes+unreadBytes
 	})
 }
 
@@ -154,10 +154,10 @@ func TestConnectionMustLogIn(t *testing.T) {
 	(<-clock.deadlines)()
 	rawStream(t, user, openBytes(t, "s")) // the connection is still open
 
-	stranger := rawConn(t, n)
-	rawStream(t, stranger, clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}))
+	noLogin := rawConn(t, n)
+	rawStream(t, noLogin, clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}))
 	(<-clock.deadlines)()
-	_, err := stranger.AcceptStream(rig.Context(t))
+	_, err := noLogin.AcceptStream(rig.Context(t))
 	wantCode(t, StreamError(err), wire.Code_DEADLINE_EXCEEDED)
 }
 
@@ -190,7 +190,7 @@ func TestLobbyServesFewStreamsUntilLogin(t *testing.T) {
 		for _, step := range []struct {
 			do   func()
 			want int32
-		}{{func() {}, strangerStreamsMax}, {l.leave, strangerStreamsMax + 1}, {logIn, 100}} {
+		}{{func() {}, unauthenticatedStreamsMax}, {l.leave, unauthenticatedStreamsMax + 1}, {logIn, 100}} {
 			step.do()
 			synctest.Wait()
 			if served.Load() != step.want {

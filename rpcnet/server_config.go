@@ -96,7 +96,7 @@ type ServerConfig struct {
 	// nil, they are random.
 	TokenKey, ResetKey *[32]byte
 
-	// Budget bounds the memory of all clients together. If it is nil, strangers and users have 256 MiB and 4 GiB.
+	// Budget bounds the memory of all clients together. If it is nil, unauthenticated clients and users have 256 MiB and 4 GiB.
 	Budget *connlimit.Budget
 
 	ConnsMax                int
@@ -140,7 +140,7 @@ func (c ServerConfig) withDefaults() (ServerConfig, error) {
 	}
 	if c.Budget == nil {
 		c.Budget = connlimit.NewBudget(connlimit.Config{
-			Strangers: connlimit.Limits{Bytes: 256 << 20}, Users: connlimit.Limits{Bytes: 4 << 30}, Clock: c.Clock, Log: c.Log,
+			Unauthenticated: connlimit.Limits{Bytes: 256 << 20}, Users: connlimit.Limits{Bytes: 4 << 30}, Clock: c.Clock, Log: c.Log,
 		})
 	}
 	if c.Identify == nil {

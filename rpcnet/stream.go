@@ -198,7 +198,7 @@ func (st *Stream) recvRaw() ([]byte, error) {
 // OVERLOADED.
 func (st *Stream) Send(f *wire.ServerFrame) error {
 	last := isLastFrame(f)
-	if !last && f.GetAckWanted() == nil && !st.MarkAuthenticated() { // strangers get heartbeats too
+	if !last && f.GetAckWanted() == nil && !st.MarkAuthenticated() { // unauthenticated clients get heartbeats too
 		return connlimit.ErrNoSpace
 	}
 	if f.GetAttached() != nil {

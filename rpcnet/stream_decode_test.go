@@ -206,7 +206,7 @@ func TestLongHelloIsNotDecoded(t *testing.T) {
 	}
 }
 
-// FuzzClientFrame: what a server decodes from a stranger either is refused with a
+// FuzzClientFrame: what a server decodes from an unauthenticated client either is refused with a
 // typed error, or has what decodeClientFrame promises.
 func FuzzClientFrame(f *testing.F) {
 	for _, m := range clientFrames() {

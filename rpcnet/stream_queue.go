@@ -242,8 +242,8 @@ func StreamError(err error) error {
 			"the other end could not be authenticated (%v); check that both sides use the same CA and that its certificate has not expired",
 			t,
 		)
-		if stranger, ok := errors.AsType[x509.UnknownAuthorityError](t); ok {
-			return refusal.WithCause(stranger)
+		if unknownAuthority, ok := errors.AsType[x509.UnknownAuthorityError](t); ok {
+			return refusal.WithCause(unknownAuthority)
 		}
 		return refusal
 	}

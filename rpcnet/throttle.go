@@ -24,7 +24,7 @@ func isAccessDenied(code wire.Code) bool {
 	return code.RefusesCredentials() || code == wire.Code_REVOKED || code == wire.Code_BAD_SECRET || code == wire.Code_UNKNOWN_SESSION
 }
 
-// MarkAuthenticated records that the client has logged in. From then on its stream and its connection are no strangers in
+// MarkAuthenticated records that the client has logged in. From then on its stream and its connection count as a user's in
 // the budget, and refusals throttle the connection only a little: see delayAfterRefusals. Any frame to the client that does
 // not end the stream has the same effect. If the budget has no space for the client, MarkAuthenticated ends the stream with
 // OVERLOADED and reports false.

@@ -46,10 +46,10 @@ func TestRefusedAgainAndAgain(t *testing.T) {
 		c.Serve = func(st *Stream, _ *wire.ClientFrame) { st.Bye(wire.Code_NOT_AUTHORISED, "no") }
 	})
 	open := openBytes(t, "s")
-	stranger, other := rawConn(t, cl.nodes[0]), rawConn(t, cl.nodes[0])
+	unauthenticated, other := rawConn(t, cl.nodes[0]), rawConn(t, cl.nodes[0])
 	try := func() {
-		if f := rawStream(t, stranger, open); len(f) != 1 || f[0].GetBye().GetCode() != wire.Code_NOT_AUTHORISED {
-			t.Fatalf("a stranger got %v", f)
+		if f := rawStream(t, unauthenticated, open); len(f) != 1 || f[0].GetBye().GetCode() != wire.Code_NOT_AUTHORISED {
+			t.Fatalf("an unauthenticated client got %v", f)
 		}
 	}
 	for range refusalsPerSecondMax {
@@ -69,7 +69,7 @@ func TestRefusedAgainAndAgain(t *testing.T) {
 	for range 3 {
 		rawStream(t, other, hello)
 	}
-	if n := clock.pauses.Load(); n > slow+1 { // the stranger's last refusal may have its pause yet
+	if n := clock.pauses.Load(); n > slow+1 { // the unauthenticated client's last refusal may have its pause yet
 		t.Fatalf("%d pauses more for another connection", n-slow)
 	}
 	refusals := int64(3)
@@ -100,9 +100,9 @@ func (c *waitClock) AfterFunc(d time.Duration, f func()) env.Timer {
 	return c.OSClock.AfterFunc(d, f)
 }
 
-// TestStrangersShareTheLimit: each further connection of strangers waits longer. One that has
+// TestUnauthenticatedClientsShareTheLimit: each further unauthenticated connection waits longer. One that has
 // been attached to a session does not.
-func TestStrangersShareTheLimit(t *testing.T) {
+func TestUnauthenticatedClientsShareTheLimit(t *testing.T) {
 	clock := &waitClock{held: make(chan time.Duration, 16)}
 	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
 		c.Clock = clock
@@ -136,7 +136,7 @@ func TestStrangersShareTheLimit(t *testing.T) {
 	}
 	for n := range time.Duration(3) {
 		if got, want := pause("s"), (n+1)*refusalPause; got != want {
-			t.Errorf("stranger %d waits for %v, want %v", n+1, got, want)
+			t.Errorf("unauthenticated client %d waits for %v, want %v", n+1, got, want)
 		}
 	}
 	if got := pause("known", "s"); got != refusalPause {
@@ -144,11 +144,11 @@ func TestStrangersShareTheLimit(t *testing.T) {
 	}
 }
 
-// TestOnlyAttachedConnectionsCount: strangers have no part in how long clients wait after a crash.
+// TestOnlyAttachedConnectionsCount: unauthenticated clients have no part in how long clients wait after a crash.
 func TestOnlyAttachedConnectionsCount(t *testing.T) {
 	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
 		c.Serve = func(st *Stream, f *wire.ClientFrame) {
-			if f.GetOpen().GetSession() != "stranger" {
+			if f.GetOpen().GetSession() != "unauthenticated" {
 				_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{}}})
 			}
 		}
@@ -156,10 +156,10 @@ func TestOnlyAttachedConnectionsCount(t *testing.T) {
 	listen := clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 		Version: wire.Version, Session: "s", Secret: make([]byte, wire.SecretBytes), Instance: make([]byte, wire.IDBytes), Listen: true,
 	}}})
-	open, stranger := openBytes(t, "s"), openBytes(t, "stranger")
+	open, unauthenticated := openBytes(t, "s"), openBytes(t, "unauthenticated")
 	node := cl.nodes[0]
 	var closers []func()
-	for _, firsts := range [][][]byte{{stranger}, {listen, listen}, {open, open}, {listen, open}, {open, listen}} {
+	for _, firsts := range [][][]byte{{unauthenticated}, {listen, listen}, {open, open}, {listen, open}, {open, listen}} {
 		c := rawConn(t, node)
 		closers = append(closers, func() { _ = c.CloseWithError(0, "") })
 		for _, first := range firsts {

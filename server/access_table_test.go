@@ -382,7 +382,7 @@ func (a *accessCluster) tryRedis(h holder) string {
 func (a *accessCluster) tryAdmin(h holder) string {
 	dir := h.certificates
 	if dir == "" {
-		dir = filepath.Join(a.Dir, "stranger")
+		dir = filepath.Join(a.Dir, "foreign")
 		if _, err := os.Stat(dir); err != nil {
 			rig.Must(a.t, pki.Init(dir))
 		}

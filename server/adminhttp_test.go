@@ -30,7 +30,7 @@ func TestDrainWithPlainHTTP(t *testing.T) {
 	rig.Must(t, err)
 	conf := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "baton", NextProtos: []string{"http/1.1"}}
 	conf.RootCAs.AppendCertsFromPEM(ca)
-	stranger := &http.Client{Transport: &http.Transport{TLSClientConfig: conf.Clone()}}
+	unauthenticated := &http.Client{Transport: &http.Transport{TLSClientConfig: conf.Clone()}}
 	conf.Certificates = []tls.Certificate{cert}
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: conf}}
 	defer client.CloseIdleConnections()
@@ -49,7 +49,7 @@ func TestDrainWithPlainHTTP(t *testing.T) {
 	}
 
 	drain := fmt.Sprintf(`{"node": %q}`, owner)
-	if resp, err := stranger.Post("https://"+c.Mgmt[0]+"/v1/drain", "application/json", strings.NewReader(drain)); err == nil {
+	if resp, err := unauthenticated.Post("https://"+c.Mgmt[0]+"/v1/drain", "application/json", strings.NewReader(drain)); err == nil {
 		t.Fatalf("without a certificate: %s", resp.Status)
 	}
 	var failure struct{ Code, Message string }

@@ -52,9 +52,9 @@ func (c *testCluster) clientWith(token string, addrs ...string) *baton.Client {
 	return cl
 }
 
-// TestStrangersOpenNothing: a client without good credentials can neither open nor resume
+// TestUnauthenticatedClientsOpenNothing: a client without good credentials can neither open nor resume
 // a session, directly, through a relay or by WebSocket, and costs the log no entry.
-func TestStrangersOpenNothing(t *testing.T) {
+func TestUnauthenticatedClientsOpenNothing(t *testing.T) {
 	t.Parallel()
 	d := &door{}
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Web = d.authorize, &server.Web{} }})

@@ -19,8 +19,8 @@ const UserRateDefault = 2 << 20
 
 // openGate constructs the gate through which all ports admit their callers, and the budget of their connections.
 func (n *Node) openGate(context.Context) error {
-	strangers, users := n.cfg.memory().ClientLimits(env.FileLimit())
-	n.budget = connlimit.NewBudget(connlimit.Config{Strangers: strangers, Users: users, Clock: n.cfg.Clock, Log: n.cfg.Log})
+	unauthenticated, users := n.cfg.memory().ClientLimits(env.FileLimit())
+	n.budget = connlimit.NewBudget(connlimit.Config{Unauthenticated: unauthenticated, Users: users, Clock: n.cfg.Clock, Log: n.cfg.Log})
 	n.gate = admission.NewGate(admission.Config{
 		UserRate: n.cfg.UserRate, Tuning: n.tuning(), View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log,
 	})

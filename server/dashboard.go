@@ -26,7 +26,7 @@ func newDashboard(
 }
 
 // findAPIToken returns the valid API token with a hash, or nil. While there is a leader it reads the
-// local state only, so that a stranger causes no log entry. A node without a leader may have missed
+// local state only, so that an unauthenticated client causes no log entry. A node without a leader may have missed
 // a token: before it denies one it waits for a quorum, and returns UNAVAILABLE if there is none.
 func (n *Node) findAPIToken(hash []byte) (t *wire.APIToken, err error) {
 	if err := n.stale.confirmForOperator(n.ctx); err != nil {

@@ -131,7 +131,7 @@ func TestAddressOfADeadNodeIsTaken(t *testing.T) {
 		return err
 	}))
 	rig.Must(t, c.Nodes[dead].Close())
-	strangerAt(t, c.Mgmt[dead])
+	startForeignNode(t, c.Mgmt[dead])
 	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{c.Mgmt[dead], c.Mgmt[asked]}, PKI: c.PKI})
 	rig.Must(t, err)
 	defer operator.Close()
@@ -149,14 +149,14 @@ func (c *testCluster) byID() []int {
 	return order
 }
 
-// strangerAt starts a node of another cluster at a management address.
-func strangerAt(t *testing.T, addr string) {
+// startForeignNode starts a node of another cluster at a management address.
+func startForeignNode(t *testing.T, addr string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "pki")
 	rig.Must(t, pki.Init(dir))
-	rig.Must(t, pki.Issue(dir, "stranger", []string{"127.0.0.1"}))
+	rig.Must(t, pki.Issue(dir, "foreign", []string{"127.0.0.1"}))
 	n, err := server.Open(rig.Context(t), server.Config{
-		Name:      "stranger",
+		Name:      "foreign",
 		Data:      t.TempDir(),
 		PKI:       dir,
 		UserAddr:  rig.FreeAddr(t),
@@ -169,9 +169,9 @@ func strangerAt(t *testing.T, addr string) {
 	t.Cleanup(func() { _ = n.Close() })
 }
 
-// TestLeaveAsksOthersThanAStranger: something else answers where a dead node was when a
+// TestLeaveAsksOthersThanAForeignNode: something else answers where a dead node was when a
 // node leaves.
-func TestLeaveAsksOthersThanAStranger(t *testing.T) {
+func TestLeaveAsksOthersThanAForeignNode(t *testing.T) {
 	t.Parallel()
 	c, ctx := startCluster(t, testcluster.Options{}), rig.Context(t)
 	rig.Must(t, pki.Issue(c.PKI, "n4", []string{"127.0.0.1"}))
@@ -189,7 +189,7 @@ func TestLeaveAsksOthersThanAStranger(t *testing.T) {
 	defer spare.Close()
 	order := c.byID()
 	rig.Must(t, c.Nodes[order[0]].Close())
-	strangerAt(t, c.Mgmt[order[0]])
+	startForeignNode(t, c.Mgmt[order[0]])
 	rig.Must(t, c.Nodes[order[1]].Leave(ctx))
 }
 
@@ -281,10 +281,10 @@ func TestJoinTokenRefusals(t *testing.T) {
 	refused("n4", ended, wire.Code_TOKEN_EXPIRED)
 
 	// A token of this authority that this cluster never made, and one of another.
-	refused("n4", strangersToken(t, c.PKI), wire.Code_TOKEN_WRONG_CLUSTER)
+	refused("n4", foreignToken(t, c.PKI), wire.Code_TOKEN_WRONG_CLUSTER)
 	other := filepath.Join(t.TempDir(), "other")
 	rig.Must(t, pki.Init(other))
-	refused("n4", strangersToken(t, other), wire.Code_WRONG_CLUSTER)
+	refused("n4", foreignToken(t, other), wire.Code_WRONG_CLUSTER)
 
 	_, _, err = a.CreateJoinToken(ctx, admin.JoinTokenRequest{Name: "n1"})
 	wantCode(t, err, wire.Code_NAME_IN_USE)
@@ -339,8 +339,8 @@ func ownFiles(t *testing.T, authority bool) func(i int, cfg *server.Config) {
 	}
 }
 
-// strangersToken is a token by who has the authority's certificate, and no cluster.
-func strangersToken(t *testing.T, dir string) string {
+// foreignToken is a token by who has the authority's certificate, and no cluster.
+func foreignToken(t *testing.T, dir string) string {
 	t.Helper()
 	id, err := pki.LoadAdmin(dir)
 	rig.Must(t, err)

@@ -109,8 +109,8 @@ func TestClientGone(t *testing.T) {
 	h := newHarness(t).attached()
 	known := with(h.attachCmd("s", "c", 2), func(c *wire.Command) { c.GetAttach().Fresh = false })
 	h.ok(known)
-	stranger := with(h.attachCmd("s", "x", 3), func(c *wire.Command) { c.GetAttach().Fresh = false })
-	h.refuse(wire.Code_CLIENT_GONE, stranger)
+	unknown := with(h.attachCmd("s", "x", 3), func(c *wire.Command) { c.GetAttach().Fresh = false })
+	h.refuse(wire.Code_CLIENT_GONE, unknown)
 }
 
 func TestWindowsAreBounded(t *testing.T) {

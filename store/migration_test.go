@@ -70,7 +70,7 @@ func TestPivot(t *testing.T) {
 	h.ok(h.writeCmd("s", "c", 1, 0, put("k", "v")))
 	m := h.begin("s", "w2")
 	old := h.row("s")
-	pivot := h.pivotCmd(m, "c", "stranger")
+	pivot := h.pivotCmd(m, "c", "unknown")
 	res := h.ok(pivot)
 	r := res.Row
 	switch {

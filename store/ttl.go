@@ -38,7 +38,7 @@ func updateTTL(tx *state.Tx, s *state.Session, c *wire.Write) {
 }
 
 // isUse reports whether a Write restarts its session's TTL. The owner decides that for a node's call, which may be of a
-// caller without access. An upgrade is no use, because a stranger's login can cause it.
+// caller without access. An upgrade is no use, because the login of an unauthorized user can cause it.
 func isUse(tx *state.Tx, c *wire.Write) bool {
 	if from := c.GetNode(); from != nil {
 		return from.GetRenew()

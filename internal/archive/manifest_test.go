@@ -105,11 +105,11 @@ func TestNewestStateNeedsTheRecordedEnd(t *testing.T) {
 
 func TestTargetBelongsToOneLineage(t *testing.T) {
 	for name, want := range map[string]string{
-		"baton-notes":                                 "0 <nil>",
-		LineageOf(restored).MarkName():                "2 <nil>",
-		filesOf(restored, "first", "10")[0].Name():    "1 <nil>",
-		LineageOf(stranger).MarkName():                "its own directory",
-		filesOf(stranger, "first", "11-20")[0].Name(): "its own directory",
+		"baton-notes":                                  "0 <nil>",
+		LineageOf(restored).MarkName():                 "2 <nil>",
+		filesOf(restored, "first", "10")[0].Name():     "1 <nil>",
+		LineageOf(unrelated).MarkName():                "its own directory",
+		filesOf(unrelated, "first", "11-20")[0].Name(): "its own directory",
 	} {
 		dir := backup.Folder(t.TempDir())
 		rig.Must(t, dir.Put(t.Context(), name, strings.NewReader("x")))

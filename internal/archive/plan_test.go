@@ -11,9 +11,9 @@ import (
 )
 
 var (
-	original = strings.Repeat("aa", wire.IDBytes)
-	restored = strings.Repeat("aa", wire.IDBytes-1) + "bb"
-	stranger = strings.Repeat("cc", wire.IDBytes)
+	original  = strings.Repeat("aa", wire.IDBytes)
+	restored  = strings.Repeat("aa", wire.IDBytes-1) + "bb"
+	unrelated = strings.Repeat("cc", wire.IDBytes)
 )
 
 func second(n int) time.Time { return time.Unix(1_000_000+int64(n), 0).UTC() }
@@ -148,8 +148,8 @@ func TestChoose(t *testing.T) {
 	}{
 		{"a successor or a drill", restored, "50 51-60", Choice{}, ""},
 		{"a drill beside the running cluster", restored, "20 21-60", Choice{Preferred: original}, original},
-		{"a cluster that was founded after a disaster", stranger, "50", Choice{}, ""},
-		{"a named cluster", stranger, "50", Choice{Required: original, Preferred: stranger}, original},
+		{"a cluster that was founded after a disaster", unrelated, "50", Choice{}, ""},
+		{"a named cluster", unrelated, "50", Choice{Required: original, Preferred: unrelated}, original},
 		{"a cluster without a base", restored, "51-60", Choice{}, original},
 	} {
 		files := slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(c.other, "first", c.files))

@@ -117,7 +117,7 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 	if r == nil {
 		return
 	}
-	m.resetStrangers(f)
+	m.resetForeignNodes(f)
 	if r == m.standby.route {
 		m.handleStandbyFrame(now, r, f)
 		return

@@ -71,7 +71,7 @@ type sessionMachine struct {
 
 	trusted       uint64   // the last epoch for which trustNewOwner cleared a suspicion
 	incompatibles []string // addresses that refused the client before it was attached
-	strangers     strangers
+	foreignNodes  foreignNodes
 	renewal       renewal
 }
 

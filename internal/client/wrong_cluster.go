@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// strangerTimeouts is for how many response timeouts all known nodes must
+	// wrongClusterTimeouts is for how many response timeouts all known nodes must
 	// have responded for another cluster before an attached session ends. An
 	// address may return to the session's cluster.
-	strangerTimeouts = 3
-	// balancerTimeouts replaces strangerTimeouts if the client reaches nodes only
+	wrongClusterTimeouts = 3
+	// balancerTimeouts replaces wrongClusterTimeouts if the client reaches nodes only
 	// through a load balancer, which may pick a wrong node for a while.
 	balancerTimeouts = 30
 	// expiredAfter is how long after its TTL a session that no client could attach to
@@ -22,17 +22,17 @@ const (
 	expiredAfter = 5 * time.Minute
 )
 
-// strangers are the addresses that answered for another cluster since a node of
+// foreignNodes are the addresses that answered for another cluster since a node of
 // the session's own cluster last responded: the cluster may have been restored
 // from a backup, or replaced by an empty one. One such node, or several, prove
 // nothing, as the others may be out of this client's reach.
-type strangers struct {
+type foreignNodes struct {
 	addrs []string
 	since time.Duration
 }
 
-// isStranger reports whether err shows that a node belongs to another cluster.
-func isStranger(err error) bool {
+// isForeignNode reports whether err shows that a node belongs to another cluster.
+func isForeignNode(err error) bool {
 	var authority x509.UnknownAuthorityError
 	return wire.CodeOf(err) == wire.Code_WRONG_CLUSTER || errors.As(err, &authority)
 }
@@ -51,7 +51,7 @@ func (m *sessionMachine) clusterID() []byte {
 // attached then ends, because writes that it saw may be lost. A session that is
 // being opened or resumed continues at the new cluster.
 func (m *sessionMachine) handleRestoredCluster(now time.Duration, r *route, cluster []byte, err error) {
-	if m.serving != nil || r.relay && !m.cfg.relay || now-m.lookup.since < strangerTimeouts*m.cfg.responseTimeout {
+	if m.serving != nil || r.relay && !m.cfg.relay || now-m.lookup.since < wrongClusterTimeouts*m.cfg.responseTimeout {
 		m.failUnanswered(now, err)
 		return
 	}
@@ -70,33 +70,33 @@ func (m *sessionMachine) handleRestoredCluster(now time.Duration, r *route, clus
 	m.failAttempt(now, err, 0, true)
 }
 
-// resetStrangers forgets the strangers if f can only come from the session's cluster.
-func (m *sessionMachine) resetStrangers(f *wire.ServerFrame) {
-	if len(m.strangers.addrs) == 0 {
+// resetForeignNodes forgets the nodes of other clusters if f can only come from the session's cluster.
+func (m *sessionMachine) resetForeignNodes(f *wire.ServerFrame) {
+	if len(m.foreignNodes.addrs) == 0 {
 		return
 	}
 	switch f.GetBye().GetCode() {
 	case wire.Code_WRONG_CLUSTER, wire.Code_TOKEN_WRONG_CLUSTER:
 	default:
-		m.strangers = strangers{}
+		m.foreignNodes = foreignNodes{}
 	}
 }
 
 // failAttemptOrSession handles an attempt that failed with err. It ends the session if err
 // completes the evidence that the session's cluster was replaced.
 func (m *sessionMachine) failAttemptOrSession(now time.Duration, r *route, err error) {
-	if !isStranger(err) || r.relay && !m.cfg.relay { // through a relay, the error may come from the node behind it
+	if !isForeignNode(err) || r.relay && !m.cfg.relay { // through a relay, the error may come from the node behind it
 		m.failUnanswered(now, err)
 		return
 	}
-	s := &m.strangers
+	s := &m.foreignNodes
 	if len(s.addrs) == 0 {
 		s.since = now
 	}
 	if !slices.Contains(s.addrs, r.addr) {
 		s.addrs = append(s.addrs, r.addr)
 	}
-	long := strangerTimeouts * m.cfg.responseTimeout
+	long := wrongClusterTimeouts * m.cfg.responseTimeout
 	if m.cfg.relay {
 		long = balancerTimeouts * m.cfg.responseTimeout
 	}

@@ -47,9 +47,9 @@ type byeError struct{ why *wire.Error }
 func (e byeError) Error() string { return e.why.Error() }
 
 var (
-	errStranger  = byeError{why: wire.Errorf(wire.Code_WRONG_CLUSTER, "another cluster")}
-	errSuccessor = byeError{why: wire.Errorf(wire.Code_WRONG_CLUSTER, "a cluster that was restored")}
-	errSilent    = wire.Errorf(wire.Code_UNAVAILABLE, "no answer")
+	errForeignNode = byeError{why: wire.Errorf(wire.Code_WRONG_CLUSTER, "another cluster")}
+	errSuccessor   = byeError{why: wire.Errorf(wire.Code_WRONG_CLUSTER, "a cluster that was restored")}
+	errSilent      = wire.Errorf(wire.Code_UNAVAILABLE, "no answer")
 )
 
 // The cluster was restored, or an empty one began at its addresses: the session ends,
@@ -57,7 +57,7 @@ var (
 func TestSessionEndsWithItsCluster(t *testing.T) {
 	s := attached(t)
 	began := s.now
-	outage(t, s, func(string) error { return errStranger })
+	outage(t, s, func(string) error { return errForeignNode })
 	if wire.CodeOf(s.m.ended) != wire.Code_WRONG_CLUSTER || s.now-began > 10*time.Second {
 		t.Errorf("after %v the session has ended with %v", s.now-began, s.m.ended)
 	}
@@ -72,7 +72,7 @@ func TestSessionEndsWithItsCluster(t *testing.T) {
 	s = attached(t)
 	s.write("w")
 	s.pass(time.Second)
-	outage(t, s, func(string) error { return errStranger })
+	outage(t, s, func(string) error { return errForeignNode })
 	if wire.CodeOf(s.m.ended) != wire.Code_WRONG_CLUSTER {
 		t.Errorf("the session has ended with %v", s.m.ended)
 	}
@@ -132,13 +132,13 @@ func TestRestoredCluster(t *testing.T) {
 }
 
 // While the session may live, no node of another cluster ends it.
-func TestStrangersEndNoLivingSession(t *testing.T) {
+func TestForeignNodesEndNoLivingSession(t *testing.T) {
 	starting := byeError{why: wire.Errorf(wire.Code_UNAVAILABLE, "not registered yet")}
 	expired := wire.Errorf(wire.Code_NOT_AUTHORISED, "the certificate has run out")
 	for name, answer := range map[string]func(addr string) error{
 		"one wrong node, and a partition": func(addr string) error {
 			if addr == "b:1" {
-				return errStranger
+				return errForeignNode
 			}
 			return errSilent
 		},
@@ -146,7 +146,7 @@ func TestStrangersEndNoLivingSession(t *testing.T) {
 			if addr == "b:1" {
 				return starting
 			}
-			return errStranger
+			return errForeignNode
 		},
 		"certificates that have run out": func(string) error { return expired },
 	} {
@@ -163,7 +163,7 @@ func TestStrangersEndNoLivingSession(t *testing.T) {
 		if answers++; answers > 6 {
 			return errSilent
 		}
-		return errStranger
+		return errForeignNode
 	})
 	if s.m.ended != nil {
 		t.Errorf("the session has ended with %v", s.m.ended)
@@ -172,7 +172,7 @@ func TestStrangersEndNoLivingSession(t *testing.T) {
 
 // Where some addresses answer for another cluster and the others never again, the session
 // is over when it has certainly expired.
-func TestSessionEndsWithItsTTLAmongStrangers(t *testing.T) {
+func TestSessionEndsWithItsTTLAmongForeignNodes(t *testing.T) {
 	s := newScript(t, nil)
 	s.start()
 	s.opened(1)
@@ -181,7 +181,7 @@ func TestSessionEndsWithItsTTLAmongStrangers(t *testing.T) {
 	s.frame(1, f)
 	answer := func(addr string) error {
 		if addr == "b:1" {
-			return errStranger
+			return errForeignNode
 		}
 		return errSilent
 	}
@@ -192,7 +192,7 @@ func TestSessionEndsWithItsTTLAmongStrangers(t *testing.T) {
 	s.now += time.Minute + expiredAfter
 	for range 20 {
 		if r := s.m.lookup.attempt; r != nil && s.m.ended == nil {
-			s.m.handleLost(s.now, r.id, map[bool]error{true: errStranger.why, false: errSilent}[r.addr == "b:1"], false)
+			s.m.handleLost(s.now, r.id, map[bool]error{true: errForeignNode.why, false: errSilent}[r.addr == "b:1"], false)
 		}
 		s.pass(time.Second)
 	}

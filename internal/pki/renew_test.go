@@ -31,7 +31,7 @@ func TestRenew(t *testing.T) {
 	dir, other := newCluster(t), newCluster(t)
 	made := time.Now()
 	rig.Must(t, os.Remove(dir+"/n2.key")) // it is on the node's host
-	copyFile(t, other+"/n2.crt", dir+"/stranger.crt")
+	copyFile(t, other+"/n2.crt", dir+"/foreign.crt")
 	key, err := os.ReadFile(dir + "/n1.key")
 	rig.Must(t, err)
 
@@ -53,11 +53,11 @@ func TestRenew(t *testing.T) {
 		_, err := loadLeaf(dir, map[string]Role{"n1": RoleNode, "admin": RoleAdmin}[name], name, made.Add(leafLife+time.Hour))
 		rig.Must(t, err)
 	}
-	if same, _ := os.ReadFile(other + "/n2.crt"); !bytes.Equal(same, must1(os.ReadFile(dir+"/stranger.crt"))) {
-		t.Error("a stranger's certificate was touched")
+	if same, _ := os.ReadFile(other + "/n2.crt"); !bytes.Equal(same, must1(os.ReadFile(dir+"/foreign.crt"))) {
+		t.Error("another cluster's certificate was touched")
 	}
 	wantKind(t, Renew(dir, "n9"), Missing)
-	wantKind(t, Renew(dir, "stranger"), Foreign)
+	wantKind(t, Renew(dir, "foreign"), Foreign)
 	rig.Must(t, os.Remove(dir+"/ca.key"))
 	wantKind(t, Renew(dir), Missing)
 	if left, _ := filepath.Glob(dir + "/*.new"); len(left) > 0 {

@@ -96,8 +96,8 @@ func TestEnrolHandshakes(t *testing.T) {
 	}{
 		{"to join", n1.MgmtServer(peer), token.EnrolClient(), true},
 		{"peers as ever", n1.MgmtServer(peer), n2.PeerClient(peer), true},
-		{"a stranger speaks peer", n1.MgmtServer(peer), offers(peer), false},
-		{"a stranger offers no protocol", n1.MgmtServer(peer), offers(), false},
+		{"an unauthenticated client speaks peer", n1.MgmtServer(peer), offers(peer), false},
+		{"an unauthenticated client offers no protocol", n1.MgmtServer(peer), offers(), false},
 		{"another cluster answers", foreign.MgmtServer(peer), token.EnrolClient(), false},
 		{"another cluster with this authority's certificate", forged, token.EnrolClient(), false},
 		{"an operator poses as a node", admin.MgmtServer(peer), token.EnrolClient(), false},
@@ -108,12 +108,12 @@ func TestEnrolHandshakes(t *testing.T) {
 			t.Errorf("%s: server: %v; client: %v; want success %v", tt.name, serverErr, clientErr, tt.ok)
 		}
 		if role, _ := RoleOf(cs); tt.client.NextProtos != nil && tt.client.NextProtos[0] == alpnEnrol && role != RoleNone {
-			t.Errorf("%s: a stranger is %s", tt.name, role)
+			t.Errorf("%s: an unauthenticated client is %s", tt.name, role)
 		}
 	}
-	// Offered beside another, the protocol is that of strangers.
+	// Offered beside another, the protocol is that of unauthenticated clients.
 	if cs, _, err := shake(t, n1.MgmtServer(peer), offers(peer, alpnEnrol)); err != nil || cs.NegotiatedProtocol != alpnEnrol {
-		t.Errorf("a stranger speaks %q: %v", cs.NegotiatedProtocol, err)
+		t.Errorf("an unauthenticated client speaks %q: %v", cs.NegotiatedProtocol, err)
 	}
 	if _, _, err := shake(t, foreign.MgmtServer(peer), token.EnrolClient()); wire.CodeOf(err) != wire.Code_WRONG_CLUSTER {
 		t.Errorf("of another cluster: %v", err)

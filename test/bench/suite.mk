@@ -28,13 +28,13 @@ bench-web: build ## Baton beside Socket.IO and centrifuge: a client while server
 
 .PHONY: bench-floods
 bench-floods: build sdk ## the memory of a node with 512 MiB under a flood at each port, and 5,000 pages that return at once
-	$(GO) run ./test/bench/strangers --flood each --duration 15s
-	node test/bench/strangers/return.mjs
-	node test/bench/strangers/return.mjs --proxy
+	$(GO) run ./test/bench/abuse --flood each --duration 15s
+	node test/bench/abuse/return.mjs
+	node test/bench/abuse/return.mjs --proxy
 
 .PHONY: bench-turns
 bench-turns: build sdk ## a user's calls in quiet times, and beside a user with a slow query in each of 100 sessions
-	node test/bench/strangers/turns.mjs
+	node test/bench/abuse/turns.mjs
 
 .PHONY: bench-rooms
 bench-rooms: build sdk ## processor time of signals beside Socket.IO's, and of a game with ticks beside one with alarms; installs what it needs

@@ -122,7 +122,7 @@ func (s *scenario) testJobs(t *testing.T) {
 }
 
 func (s *scenario) testInventedMethods(t *testing.T) {
-	session, err := s.openSession(t.Context(), "stranger", "", "")
+	session, err := s.openSession(t.Context(), "anonymous", "", "")
 	rig.Must(t, err)
 	for _, request := range []func(string) (baton.Reply, error){
 		func(method string) (baton.Reply, error) { return session.Call(t.Context(), method, nil) },

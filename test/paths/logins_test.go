@@ -137,12 +137,12 @@ func loginAndCrash(p *path) {
 	f.expectUpTo(n + 3)
 }
 
-func stranger(p *path) {
+func unauthorized(p *path) {
 	id := p.prepare(p.name("ada"), baton.OpenOptions{ID: p.id("doc"), Shared: true})
 	p.checkCallRefused("a client without credentials", p.dial("").session(id, nil), "not_authorised")
 	eve := p.dial(p.name("eve"))
 	p.checkRefusalsAreFree(func() {
-		p.checkCallRefused("a stranger", eve.session(id, nil), "permission_denied")
+		p.checkCallRefused("an unauthorized user", eve.session(id, nil), "permission_denied")
 	}, func() {
 		p.checkCallRefused("a user who may not open the id", eve.session(p.id("doc-ada"), nil), "unknown_session")
 	})

@@ -70,11 +70,11 @@ var scenarios = []scenario{
 		expulsion,
 	},
 	{
-		"stranger",
+		"unauthorized",
 		"P7 P8 P9",
 		"A user whom `authorize` refuses, a user without the right to open, and a client without credentials are refused, and cost no log entry.",
 		false,
-		stranger,
+		unauthorized,
 	},
 	{
 		"quota",

@@ -80,7 +80,7 @@ func startSCS(t *testing.T, addr, at string) {
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		user := m.GetString(r.Context(), "user")
 		if user == "" {
-			user = "stranger"
+			user = "anonymous"
 		}
 		fmt.Fprint(w, "hello ", user)
 	})
@@ -144,13 +144,13 @@ func TestMiddleware(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			need(t, app.check)
 			u := newUser(t, app, c.nodes[0].redis)
-			u.get("/", "hello stranger")
+			u.get("/", "hello anonymous")
 			u.get("/login", "in")
 			u.get("/", "hello ada")
 			u.get("/write", "n 1")
 			u.get("/write", "n 2")
 			u.get("/logout", "out")
-			u.get("/", "hello stranger")
+			u.get("/", "hello anonymous")
 			u = newUser(c.TB.(*testing.T), app, agent) // it goes on when this part of the test is over
 			u.get("/login", "in")
 			users = append(users, u)

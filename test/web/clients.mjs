@@ -87,7 +87,7 @@ export class Page {
   }
 
   /** Returns the error of a client without credentials. */
-  stranger() {
+  unauthorized() {
     return this.page.evaluate(() =>
       baton
         .connect()

@@ -29,7 +29,7 @@ export async function situations(browsers, cluster, origin, short) {
 
   const pages = await open(cluster)
   for (const p of pages) {
-    const refusal = await p.stranger()
+    const refusal = await p.unauthorized()
     if (refusal !== 'not_authorised') throw new Error(`${p.name}: without credentials a page got ${refusal}`)
   }
   tried('no credentials', 'not_authorised')

@@ -86,8 +86,8 @@ type API struct {
 	cells   foreignCells
 	counts  counters
 	replies replyChecker
-	// strangers paces the requests that show no valid credentials.
-	strangers *rate.Limiter
+	// unauthenticated paces the requests that show no valid credentials.
+	unauthenticated *rate.Limiter
 }
 
 // New returns an API. The caller must pass the state machine's events to Observe, and call Run.
@@ -96,7 +96,7 @@ func New(cfg Config) *API {
 	a.auth.cfg = &a.cfg
 	a.pending.Limits = a.limits.pending
 	a.streams = newStreams(a.limits.streams)
-	a.strangers = a.limits.newStrangerLimiter()
+	a.unauthenticated = a.limits.newUnauthenticatedLimiter()
 	a.polls = polls{views: cfg.Views, budget: &a.streams.budget, byKey: map[pollKey]*poll{}}
 	a.cells.views, a.cells.limits = cfg.Views, &a.limits
 	return a

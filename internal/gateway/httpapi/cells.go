@@ -15,8 +15,8 @@ type foreignCell struct {
 	id uint32
 	// pending has half of each limit of API.pending. It applies in addition.
 	pending admission.Budget
-	// strangers replaces API.strangers while the cell is down.
-	strangers *rate.Limiter
+	// unauthenticated replaces API.unauthenticated while the cell is down.
+	unauthenticated *rate.Limiter
 }
 
 // foreignCells holds the cells for which this node has had requests.
@@ -41,7 +41,11 @@ func (cs *foreignCells) find(session string) *foreignCell {
 	}
 	found, ok := cs.byID.Load(id)
 	if !ok {
-		c := &foreignCell{id: id, pending: admission.Budget{Limits: cs.limits.pending.Halved()}, strangers: cs.limits.newStrangerLimiter()}
+		c := &foreignCell{
+			id:              id,
+			pending:         admission.Budget{Limits: cs.limits.pending.Halved()},
+			unauthenticated: cs.limits.newUnauthenticatedLimiter(),
+		}
 		found, _ = cs.byID.LoadOrStore(id, c)
 	}
 	return found.(*foreignCell)

@@ -48,13 +48,13 @@ type exchange struct {
 func (x *exchange) serve() (err error) {
 	if done, err := x.serveWithoutCredentials(); done {
 		if err != nil {
-			x.paceStranger()
+			x.paceUnauthenticated()
 		}
 		return err
 	}
 	x.api.cfg.Views.local.View(func(st *store.Reader) { err = st.Cells().CheckServing() })
 	if err != nil {
-		x.paceStranger()
+		x.paceUnauthenticated()
 		x.w.Header().Set("Retry-After", "1")
 		return err
 	}
@@ -65,7 +65,7 @@ func (x *exchange) serve() (err error) {
 	}
 	health := x.api.cfg.Views.cells.Health()
 	if x.uptime = health.Uptime(x.cell.id); x.uptime.Err() != nil {
-		x.paceStranger()
+		x.paceUnauthenticated()
 		return context.Cause(x.uptime)
 	}
 	x.ctx = health.Watch(x.ctx, x.cell.id)
@@ -83,7 +83,7 @@ func (x *exchange) serveWithCredentials() (err error) {
 		return x.serveOpenByPage()
 	}
 	if x.who, err = x.api.auth.authenticate(x.ctx, &x.request, x.r); err != nil {
-		x.paceStranger()
+		x.paceUnauthenticated()
 		return err
 	}
 	x.who.bindTab(x.tab)
@@ -184,12 +184,12 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 		)
 		h.Set("Access-Control-Max-Age", "7200")
 		h.Set(headerNode, x.api.cfg.NodeID) // so a back end learns which node is at an address; see nameOwner
-		x.paceStranger()
+		x.paceUnauthenticated()
 		x.write(http.StatusNoContent, nil, nil)
 		return true, nil
 	case x.r.Method == http.MethodGet && x.r.URL.Path == Prefix+"openapi.json":
 		x.route.label = "openapi"
-		x.paceStranger()
+		x.paceUnauthenticated()
 		x.write(http.StatusOK, typeJSON, openAPI)
 		return true, nil
 	}
@@ -197,16 +197,16 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 	return err != nil, err
 }
 
-// paceStranger delays a request that showed no valid credentials, and with it the connection's
+// paceUnauthenticated delays a request that showed no valid credentials, and with it the connection's
 // next request. A refusal would cost as much, and be repeated at once. If the delay would exceed
-// strangerDelayMax, the response closes the connection instead, because the preflights of all pages
+// unauthenticatedDelayMax, the response closes the connection instead, because the preflights of all pages
 // share the queue. New connections have their own rate limit.
-func (x *exchange) paceStranger() {
-	ctx, cancel := context.WithTimeout(x.r.Context(), strangerDelayMax)
+func (x *exchange) paceUnauthenticated() {
+	ctx, cancel := context.WithTimeout(x.r.Context(), unauthenticatedDelayMax)
 	defer cancel()
-	limiter := x.api.strangers
+	limiter := x.api.unauthenticated
 	if x.uptime != nil && x.uptime.Err() != nil {
-		limiter = x.cell.strangers
+		limiter = x.cell.unauthenticated
 	}
 	if limiter.Wait(ctx) != nil {
 		x.w.Header().Set("Connection", "close")

@@ -11,6 +11,6 @@ func WithTightLimits(open func()) {
 	l.bodyTime, l.writeTime, l.heartbeat = 500*time.Millisecond, 500*time.Millisecond, 50*time.Millisecond
 	l.pending.Token.Count, l.pending.Token.Bytes, l.streams.Token.Count = 2, 64<<10, 2
 	l.pending.Page.Count, l.pending.Pages.Count, l.pending.All.Count = 1, 2, 3
-	l.strangersPerSecond = 1
+	l.unauthenticatedPerSecond = 1
 	open()
 }

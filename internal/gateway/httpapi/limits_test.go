@@ -127,7 +127,7 @@ func TestLimits(t *testing.T) {
 		hold(b)
 		b.as(otherToken).expect("503 overloaded", "GET room/queries/echo", "")
 	})
-	t.Run("strangers", func(t *testing.T) {
+	t.Run("unauthenticated", func(t *testing.T) {
 		b := c.backend(t)
 		awaitMetric(t, "baton_http_requests_pending 0")
 		for _, line := range []string{"GET /v1/sessions/s/queries/echo", "OPTIONS /v1/sessions/s"} {

@@ -79,7 +79,7 @@ func testLogins(t *testing.T, b client) {
 	b.user("debtor").expect("409 application_error", "POST doc:1/calls/add", "")
 	b.user("greedy").expect("500 handler_error", "POST doc:1/calls/secret", "")
 	if r := b.user("unlucky").expect("500 handler_error", "POST doc:1/calls/add", ""); strings.Contains(r.body, "swordfish") {
-		t.Errorf("a stranger sees the hook's error: %s", r.body)
+		t.Errorf("an unauthorized user sees the hook's error: %s", r.body)
 	}
 	b.expect("201", "PUT plain", `{"identity":"ada"}`)
 	ada.expect("403 permission_denied", "POST plain/calls/add", "")

@@ -85,11 +85,11 @@ func (x *exchange) serveCreate() error {
 }
 
 // serveOpenByPage serves an open without a bearer token. The request counts against a budget only
-// once it is authorized, so that strangers cannot use up the budget of pages.
+// once it is authorized, so that unauthenticated clients cannot use up the budget of pages.
 func (x *exchange) serveOpenByPage() error {
 	o, page, err := x.authorizeOpen()
 	if err != nil {
-		x.paceStranger()
+		x.paceUnauthenticated()
 		return err
 	}
 	x.who = access{grant: page.Grant, permission: mayClose}
@@ -135,7 +135,7 @@ func (x *exchange) openSession(o backend.SessionOptions, opener *ingress.Admissi
 
 // authorizeOpen reads the options of the session that a page opens, and authorizes the page.
 func (x *exchange) authorizeOpen() (o backend.SessionOptions, page ingress.Admission, err error) {
-	if err = x.readBody(strangerBodyBytesMax, func(admission.Usage) error { return nil }); err != nil {
+	if err = x.readBody(unauthenticatedBodyBytesMax, func(admission.Usage) error { return nil }); err != nil {
 		return o, page, err
 	}
 	if o, err = parseOpenOptions(x.session, x.body); err != nil {

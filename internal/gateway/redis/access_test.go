@@ -41,7 +41,7 @@ func (d *directory) change(fn func()) {
 	fn()
 }
 
-// connect returns a connection of a user, or of a stranger if user is empty, to a node or through an
+// connect returns a connection of a user, or of an unauthenticated client if user is empty, to a node or through an
 // agent with that user's password.
 func connect(t *testing.T, node, user string, throughAgent bool) *testClient {
 	if throughAgent {

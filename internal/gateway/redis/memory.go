@@ -16,8 +16,8 @@ import (
 const (
 	// freeBytes is the memory that a connection may hold without counting towards the limit.
 	freeBytes = 64 << 10
-	// strangerBytes is the memory of a connection that has not logged in, with the buffers that held does not include.
-	strangerBytes = 112 << 10
+	// unauthenticatedBytes is the memory of a connection that has not logged in, with the buffers that held does not include.
+	unauthenticatedBytes = 112 << 10
 	// evictedMark is added to conn.held when a connection is evicted or closed. It is so
 	// negative that the count stays below 0, which marks the connection.
 	evictedMark = math.MinInt64 / 4
@@ -27,13 +27,13 @@ const (
 
 var errEvicted = wire.Errorf(wire.Code_OVERLOADED, "the connection held too much memory")
 
-// countAsStranger counts a new connection in Config.Budget, if it must log in. It reports false if there is no space.
-func (c *conn) countAsStranger() (ok bool) {
+// countAsUnauthenticated counts a new connection in Config.Budget, if it must log in. It reports false if there is no space.
+func (c *conn) countAsUnauthenticated() (ok bool) {
 	if c.s.cfg.needsNoPassword() {
 		return true
 	}
 	c.holding, ok = c.s.cfg.Budget.Add(connlimit.Conn{
-		Address: connlimit.AddressOf(c.RemoteAddr().String()), Bytes: strangerBytes, HasFile: true, Evict: func() { _ = c.Close() },
+		Address: connlimit.AddressOf(c.RemoteAddr().String()), Bytes: unauthenticatedBytes, HasFile: true, Evict: func() { _ = c.Close() },
 	})
 	return ok
 }

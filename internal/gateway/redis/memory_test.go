@@ -149,8 +149,8 @@ func TestLargeRepliesOfATransaction(t *testing.T) {
 	}
 }
 
-// TestStrangersHoldLittle: the whole command of a client without the password is bounded.
-func TestStrangersHoldLittle(t *testing.T) {
+// TestUnauthenticatedClientsHoldLittle: the whole command of a client without the password is bounded.
+func TestUnauthenticatedClientsHoldLittle(t *testing.T) {
 	_, addr := start(t, Config{Backend: newMemory(), Password: "pw"})
 	half := strings.Repeat("v", preAuthBytesMax/2)
 	dial(t, addr).talk("AUTH " + half + " " + half + " => -ERR Protocol error: unauthenticated bulk length")
@@ -254,11 +254,11 @@ func TestSubscribersOfAnAgent(t *testing.T) {
 	awaitTrue(t, "half of the clients are disconnected", func() bool { return s.ClientCount() <= clients/2 })
 }
 
-// P9: connections count among the node's strangers until they have logged in.
-func TestStrangersAreCounted(t *testing.T) {
-	limits := connlimit.Limits{Bytes: 2 * strangerBytes} // space for one
+// P9: connections count as unauthenticated until they have logged in.
+func TestUnauthenticatedClientsAreCounted(t *testing.T) {
+	limits := connlimit.Limits{Bytes: 2 * unauthenticatedBytes} // space for one
 	budget := connlimit.NewBudget(
-		connlimit.Config{Strangers: limits, Users: limits, Clock: stoppedClock{}, Log: slog.New(slog.DiscardHandler)},
+		connlimit.Config{Unauthenticated: limits, Users: limits, Clock: stoppedClock{}, Log: slog.New(slog.DiscardHandler)},
 	)
 	_, addr := start(t, Config{Password: "secret", Budget: budget})
 	logIn := func(c net.Conn) error {
@@ -276,10 +276,10 @@ func TestStrangersAreCounted(t *testing.T) {
 	}
 	first := connect()
 	if logIn(connect()) == nil {
-		t.Error("a second stranger is served")
+		t.Error("a second unauthenticated client is served")
 	}
 	if err := errors.Join(logIn(first), logIn(connect())); err != nil {
-		t.Errorf("a client that has logged in keeps a stranger's place: %v", err)
+		t.Errorf("a client that has logged in still counts as unauthenticated: %v", err)
 	}
 }
 

@@ -110,7 +110,7 @@ func TestForwardedOperationsAreBounded(t *testing.T) {
 	}
 }
 
-func TestStrangersDoLittle(t *testing.T) {
+func TestUnauthenticatedClientsDoLittle(t *testing.T) {
 	s, _ := start(t, Config{Backend: newMemory(), Password: "pw"})
 	c := pipe(t, s)
 	for range 1000 {

@@ -35,7 +35,7 @@ type Config struct {
 	// subscriptions, beyond 64 KiB each; default 256 MiB. Past it the user with the most loses
 	// its largest connection.
 	HeldBytesMax int64
-	// Budget, if set, counts each connection among its strangers until it has logged in.
+	// Budget, if set, counts each connection as unauthenticated until it has logged in.
 	Budget *connlimit.Budget
 	// Patience is how long a command waits for the cluster before its client gets an error; default
 	// one minute. An error makes Django log its user out, so the default is long enough for web
@@ -164,7 +164,7 @@ func (s *Server) Serve(l net.Listener) error {
 // startConn serves a connection on a goroutine of its own.
 func (s *Server) startConn(nc net.Conn) {
 	c := &conn{s: s, id: s.ids.Add(1), Conn: nc, since: time.Now(), batchMax: pendingMax}
-	if !c.countAsStranger() {
+	if !c.countAsUnauthenticated() {
 		_ = nc.Close()
 		return
 	}

@@ -36,7 +36,7 @@ func TestRequestsCountBeforeTheyAreDecoded(t *testing.T) {
 	}
 	limits := connlimit.Limits{Bytes: room*unstartedRequestBytes + connBytes}
 	budget := connlimit.NewBudget(
-		connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
+		connlimit.Config{Unauthenticated: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
 	)
 	input := inputConn{input: iotest.OneByteReader(bytes.NewReader(frames))}
 	s := &socket{Conn: input}
@@ -53,7 +53,7 @@ func TestRequestsCountBeforeTheyAreDecoded(t *testing.T) {
 	}
 	_ = c.Close()
 	rig.ShortTimeout.Eventually(t, "only the connection counts", func() bool {
-		strangers, _ := budget.Stats()
-		return strangers.Bytes == connBytes
+		unauthenticated, _ := budget.Stats()
+		return unauthenticated.Bytes == connBytes
 	})
 }

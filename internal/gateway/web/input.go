@@ -92,11 +92,11 @@ func (in *serverInput) endRequest(r *http.Request) {
 }
 
 // noteWrite records that the client has taken some output. A user's frames of HTTP/2 then count as acknowledged. Those of
-// a stranger count until its login.
+// an unauthenticated client count until its login.
 func (in *serverInput) noteWrite() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.state == speaksHTTP2 && !in.holding.IsStranger() {
+	if in.state == speaksHTTP2 && !in.holding.IsUnauthenticated() {
 		in.bytes = 0
 		in.count()
 	}

@@ -36,7 +36,7 @@ type smallNode struct {
 func startSmallNode(t *testing.T, conf Config) smallNode {
 	limits := connlimit.Limits{Bytes: smallPoolBytes}
 	budget := connlimit.NewBudget(
-		connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
+		connlimit.Config{Unauthenticated: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
 	)
 	conf.Handlers = map[string]http.Handler{
 		"/wait": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }),
@@ -44,11 +44,11 @@ func startSmallNode(t *testing.T, conf Config) smallNode {
 	return smallNode{startNodeWith(t, conf, func(c *rpcnet.ServerConfig) { c.Budget = budget }), budget}
 }
 
-func (n smallNode) awaitStrangers(t *testing.T, what string, holds func(connlimit.PoolStats) bool) {
+func (n smallNode) awaitUnauthenticated(t *testing.T, what string, holds func(connlimit.PoolStats) bool) {
 	t.Helper()
 	rig.ShortTimeout.Eventually(t, what, func() bool {
-		strangers, _ := n.budget.Stats()
-		return holds(strangers)
+		unauthenticated, _ := n.budget.Stats()
+		return holds(unauthenticated)
 	})
 }
 
@@ -64,8 +64,8 @@ func (n smallNode) send(t *testing.T, text string) net.Conn {
 	return c
 }
 
-// P9: each way in which a stranger makes the port hold memory is counted.
-func TestStrangersHaveASum(t *testing.T) {
+// P9: each way in which an unauthenticated client makes the port hold memory is counted.
+func TestUnauthenticatedClientsHaveASum(t *testing.T) {
 	header := "GET / HTTP/1.1\r\n" + strings.Repeat("Name: value\r\n", 1000)
 	sendAll := func(count int, text string) func(*testing.T, smallNode) {
 		return func(t *testing.T, n smallNode) {
@@ -96,9 +96,9 @@ func TestStrangersHaveASum(t *testing.T) {
 			n := startSmallNode(t, Config{})
 			t.Run("while it is connected", func(t *testing.T) {
 				abuse(t, n)
-				n.awaitStrangers(t, "the node sheds the stranger", hasShed)
+				n.awaitUnauthenticated(t, "the node sheds the client", hasShed)
 			})
-			n.awaitStrangers(t, "all memory is given back", isEmpty)
+			n.awaitUnauthenticated(t, "all memory is given back", isEmpty)
 		})
 	}
 }
@@ -117,20 +117,21 @@ func TestRequestsOfHTTP2HaveASum(t *testing.T) {
 			_, _ = conn.RoundTrip(r)
 		}()
 	}
-	n.awaitStrangers(t, "the node sheds the stranger", hasShed)
+	n.awaitUnauthenticated(t, "the node sheds the client", hasShed)
 	// The client could keep refusals waiting too, so the node must close the connection.
-	n.awaitStrangers(t, "all memory is given back", isEmpty)
+	n.awaitUnauthenticated(t, "all memory is given back", isEmpty)
 }
 
-// P9: behind a trusted proxy, a stranger's requests give way to another page. The proxy gets a response for each of them.
+// P9: behind a trusted proxy, an unauthenticated client's requests give way to another page. The proxy gets a response
+// for each of them.
 func TestPagesBehindAProxyAreCountedApart(t *testing.T) {
 	n := startSmallNode(t, Config{Proxies: admission.Proxies{netip.MustParsePrefix("127.0.0.0/8")}})
 	var flood []net.Conn
 	for bytes := 0; bytes+2*(connBytes+requestBytes) < smallPoolBytes/8*7; {
 		flood = append(flood, n.send(t, "GET /wait HTTP/1.1\r\nHost: n\r\nX-Forwarded-For: 192.0.2.66\r\n\r\n"))
-		n.awaitStrangers(t, "the request is counted", func(s connlimit.PoolStats) bool { return s.Bytes > bytes+connBytes })
-		strangers, _ := n.budget.Stats()
-		bytes = strangers.Bytes
+		n.awaitUnauthenticated(t, "the request is counted", func(s connlimit.PoolStats) bool { return s.Bytes > bytes+connBytes })
+		unauthenticated, _ := n.budget.Stats()
+		bytes = unauthenticated.Bytes
 	}
 	var pages []*stream
 	for i := range 4 {

@@ -13,7 +13,7 @@ import (
 )
 
 // What connections and requests count in the node's connlimit.Budget, beside their buffers. The figures are estimates that
-// include the stacks of goroutines. test/bench/strangers compares them with a node's memory.
+// include the stacks of goroutines. test/bench/abuse compares them with a node's memory.
 const (
 	connBytes         = 20 << 10
 	tlsBytes          = 24 << 10 // in addition
@@ -67,7 +67,7 @@ func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuseForMemory(w, r)
 		return
 	}
-	if !s.isProxy && s.holding.IsStranger() && time.Since(s.since) > rpcnet.LoginTimeout {
+	if !s.isProxy && s.holding.IsUnauthenticated() && time.Since(s.since) > rpcnet.LoginTimeout {
 		w.Header().Set("Connection", "close") // with HTTP/2 this sends GOAWAY
 	}
 	r = r.WithContext(connlimit.NewContext(ctx, holding))
@@ -85,7 +85,7 @@ func (s *socket) addRequest(r *http.Request, address string, evict func()) (h *c
 	}
 	s.holding.Exempt()
 	h, _ = s.holding.AddPart(connBytes+sizeOfRequest(r), evict) // the part of an exempt holding needs no space
-	return h, h.CountAsStranger(address)
+	return h, h.CountAsUnauthenticated(address)
 }
 
 func sizeOfRequest(r *http.Request) int {

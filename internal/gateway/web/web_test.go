@@ -454,8 +454,8 @@ func TestHeartbeat(t *testing.T) {
 	}
 }
 
-// TestStrangersAreBounded: what a client may not do ends its connection.
-func TestStrangersAreBounded(t *testing.T) {
+// TestUnauthenticatedClientsAreBounded: what a client may not do ends its connection.
+func TestUnauthenticatedClientsAreBounded(t *testing.T) {
 	n := startNode(t, func(c *rpcnet.ServerConfig) { c.FirstFrameTimeout, c.QueueBytesMax = 100*time.Millisecond, 2<<20 })
 	from := func(origin string) *websocket.DialOptions {
 		return &websocket.DialOptions{Subprotocols: []string{SubprotocolMux}, HTTPHeader: http.Header{"Origin": {origin}}}

@@ -47,7 +47,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	s := r.Context().Value(socketKey{}).(*socket)
 	if s.isProxy { // from now on the connection is this client's alone
 		connlimit.FromContext(r.Context()).Release()
-		if !s.holding.CountAsStranger(connlimit.AddressOf(r.RemoteAddr)) {
+		if !s.holding.CountAsUnauthenticated(connlimit.AddressOf(r.RemoteAddr)) {
 			refuseForMemory(w, r)
 			return
 		}

@@ -228,7 +228,7 @@ func TestFenceByOperator(t *testing.T) {
 			t.Fatalf("a worker that renews: %v", err)
 		}
 		if err := d.Fence(t.Context(), "n9", 1); wire.CodeOf(err) != wire.Code_UNKNOWN_WORKER {
-			t.Fatalf("a stranger: %v", err)
+			t.Fatalf("an unknown node: %v", err)
 		}
 		if err := d.Fence(t.Context(), "n2", inc+1); wire.CodeOf(err) != wire.Code_STALE_INCARNATION {
 			t.Fatalf("another incarnation: %v", err)

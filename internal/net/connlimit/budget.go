@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	// patience is how long a stranger may take to log in before a newcomer of the same weight can displace it.
+	// patience is how long an unauthenticated client may take to log in before a newcomer of the same weight can displace it.
 	patience = 2 * time.Second
-	// An address of strangers is light if it holds no more than one ordinary login needs. A user is light with a page
+	// An address in the unauthenticated pool is light if it holds no more than one ordinary login needs. A user is light with a page
 	// and about ten sessions. Light holders are not displaced for their weight.
-	lightStrangerBytes = 128 << 10
-	lightUserBytes     = 256 << 10
+	lightUnauthenticatedBytes = 128 << 10
+	lightUserBytes            = 256 << 10
 	// warnEvery is the least time between two warnings that a pool is full.
 	warnEvery = time.Minute
 )
@@ -31,17 +31,17 @@ type Limits struct {
 
 // Config configures a Budget. All fields are required.
 type Config struct {
-	// Strangers bounds all that has not logged in, and Users all that has. Back ends and nodes are exempt.
-	Strangers, Users Limits
-	Clock            env.Clock
-	Log              *slog.Logger
+	// Unauthenticated bounds all that has not logged in, and Users all that has. Back ends and nodes are exempt.
+	Unauthenticated, Users Limits
+	Clock                  env.Clock
+	Log                    *slog.Logger
 }
 
 // Budget bounds the sum of what the clients of a node hold. It is safe for concurrent use.
 //
 // Each connection, stream and request has a [Holding], whose size is an estimate of its memory, with its goroutines and
-// buffers. A holding begins in the pool of strangers, and moves to the pool of users at its login. So strangers never
-// displace a client that has logged in.
+// buffers. A holding begins in the unauthenticated pool, and moves to the pool of users at its login. So
+// unauthenticated clients never displace a client that has logged in.
 //
 // Refusing all newcomers to a full pool would let one client shut out the others. Always closing the oldest connection
 // would fail in another way: when thousands of honest clients return at once, each would be closed before its login. So
@@ -49,21 +49,21 @@ type Config struct {
 //
 //  1. The heaviest user, or else the heaviest address, loses its oldest holding, if it is not light and holds more than
 //     twice as much as the holder.
-//  2. Among strangers, the oldest holding is displaced once it has had its patience, unless its address holds less than
+//  2. Among unauthenticated clients, the oldest holding is displaced once it has had its patience, unless its address holds less than
 //     half as much as the holder.
 //  3. Otherwise the holder itself gives way.
 type Budget struct {
 	clock env.Clock
 
-	mu               sync.Mutex
-	strangers, users pool
+	mu                     sync.Mutex
+	unauthenticated, users pool
 }
 
 // NewBudget returns an empty Budget.
 func NewBudget(cfg Config) *Budget {
 	b := &Budget{clock: cfg.Clock}
-	b.strangers = newPool(cfg.Strangers, lightStrangerBytes, cfg.Log.With("pool", "strangers"))
-	b.strangers.isImpatient = true
+	b.unauthenticated = newPool(cfg.Unauthenticated, lightUnauthenticatedBytes, cfg.Log.With("pool", "unauthenticated"))
+	b.unauthenticated.isImpatient = true
 	b.users = newPool(cfg.Users, lightUserBytes, cfg.Log.With("pool", "users"))
 	return b
 }
@@ -77,7 +77,7 @@ type Conn struct {
 	Evict func()
 }
 
-// Add returns the holding of a new connection, which is a stranger's. It reports false if there is no space. A nil
+// Add returns the holding of a new connection, which is unauthenticated. It reports false if there is no space. A nil
 // Budget returns a nil Holding.
 func (b *Budget) Add(c Conn) (h *Holding, ok bool) {
 	if b == nil {
@@ -87,7 +87,7 @@ func (b *Budget) Add(c Conn) (h *Holding, ok bool) {
 	h.bytes.Store(int64(c.Bytes))
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return h, h.moveTo(&b.strangers, holder{address: c.Address}, b.strangers.newcomerBytesMax())
+	return h, h.moveTo(&b.unauthenticated, holder{address: c.Address}, b.unauthenticated.newcomerBytesMax())
 }
 
 // AddExempt returns a holding that is not counted, for a connection of another node. Its parts count from their logins.
@@ -100,11 +100,11 @@ func (b *Budget) SetUserBytes(bytes int) {
 	b.users.limits.Bytes = bytes
 }
 
-// IsCrowded reports whether strangers hold more than half of their pool.
+// IsCrowded reports whether unauthenticated clients hold more than half of their pool.
 func (b *Budget) IsCrowded() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.strangers.bytes > b.strangers.limits.Bytes/2
+	return b.unauthenticated.bytes > b.unauthenticated.limits.Bytes/2
 }
 
 // PoolStats describes one pool of a Budget.
@@ -117,8 +117,8 @@ type PoolStats struct {
 }
 
 // Stats returns the present state of both pools.
-func (b *Budget) Stats() (strangers, users PoolStats) {
+func (b *Budget) Stats() (unauthenticated, users PoolStats) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.strangers.stats(), b.users.stats()
+	return b.unauthenticated.stats(), b.users.stats()
 }

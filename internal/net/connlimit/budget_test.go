@@ -37,7 +37,7 @@ func withBudget(t *testing.T, files int, test func(*testing.T, *testBudget)) {
 		test(
 			t,
 			&testBudget{
-				Budget: NewBudget(Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)}),
+				Budget: NewBudget(Config{Unauthenticated: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)}),
 			},
 		)
 	})
@@ -104,7 +104,7 @@ func TestHeaviestAddressGivesWay(t *testing.T) {
 }
 
 // Honest clients that come at once must not displace each other before any has logged in.
-func TestEqualStrangersHaveTheirPatience(t *testing.T) {
+func TestEqualUnauthenticatedClientsHaveTheirPatience(t *testing.T) {
 	withBudget(t, 0, func(t *testing.T, b *testBudget) {
 		first := b.connect("first")
 		first.Grow(2 * connBytes)
@@ -114,7 +114,7 @@ func TestEqualStrangersHaveTheirPatience(t *testing.T) {
 		b.wantEvicted(t)
 		time.Sleep(patience)
 		if b.connect("late") == nil {
-			t.Error("idle strangers shut a newcomer out")
+			t.Error("idle unauthenticated clients shut a newcomer out")
 		}
 		b.wantEvicted(t, "first")
 	})
@@ -128,7 +128,7 @@ func TestGrowthEndsTheHoldingThatGrows(t *testing.T) {
 	})
 }
 
-func TestStrangersDisplaceNoUser(t *testing.T) {
+func TestUnauthenticatedClientsDisplaceNoUser(t *testing.T) {
 	withBudget(t, 0, func(t *testing.T, b *testBudget) {
 		b.logIn("home", "ada").Grow(poolBytes / 2)
 		backEnd := b.connect("office")
@@ -181,8 +181,8 @@ func TestEvictedHoldingsCountUntilTheyEnd(t *testing.T) {
 			b.connect(fmt.Sprint(i))
 			time.Sleep(patience)
 		}
-		if strangers, _ := b.Stats(); strangers.Bytes > poolBytes/2*3 {
-			t.Errorf("strangers hold %d bytes", strangers.Bytes)
+		if unauthenticated, _ := b.Stats(); unauthenticated.Bytes > poolBytes/2*3 {
+			t.Errorf("unauthenticated clients hold %d bytes", unauthenticated.Bytes)
 		}
 	})
 }
@@ -223,7 +223,7 @@ func TestSumsFollowTheHoldings(t *testing.T) {
 			case 6:
 				h.SetAddress(name())
 			case 7:
-				h.CountAsStranger(name())
+				h.CountAsUnauthenticated(name())
 			case 8:
 				h.Exempt()
 			default:
@@ -239,14 +239,14 @@ func TestSumsFollowTheHoldings(t *testing.T) {
 					sums[p] += p.weightOf(h, h.counted.Load())
 				}
 			}
-			if strangers, users := b.Stats(); strangers.Bytes != sums[&b.strangers] || users.Bytes != sums[&b.users] {
-				t.Fatalf("the pools count %+v and %+v, and their holdings %v", strangers, users, sums)
+			if unauthenticated, users := b.Stats(); unauthenticated.Bytes != sums[&b.unauthenticated] || users.Bytes != sums[&b.users] {
+				t.Fatalf("the pools count %+v and %+v, and their holdings %v", unauthenticated, users, sums)
 			}
 		}
 		for _, h := range all {
 			h.Release()
 		}
-		for _, p := range []*pool{&b.strangers, &b.users} {
+		for _, p := range []*pool{&b.unauthenticated, &b.users} {
 			if p.shed == 0 || p.byAge.Len()+len(p.byAddress.byKey)+len(p.byUser.byKey) != 0 {
 				t.Errorf("a pool has shed %d, and keeps %v and %v", p.shed, p.byAddress.byKey, p.byUser.byKey)
 			}

@@ -13,7 +13,7 @@ import (
 // the Budget's mutex.
 const slackBytes = 8 << 10
 
-// holder is whose a holding is. The user is empty for strangers and for anonymous clients.
+// holder is whose a holding is. The user is empty for unauthenticated and for anonymous clients.
 type holder struct{ address, user string }
 
 // Holding is the part of a Budget that one connection, stream or request holds until Release. Its methods are safe for
@@ -92,8 +92,9 @@ func (h *Holding) SetAddress(address string) bool {
 	return h.moveTo(p, holder{address, h.user}, p.limits.Bytes)
 }
 
-// CountAsStranger makes h a stranger's at an address, for a request that a trusted proxy forwards. It fails like SetAddress.
-func (h *Holding) CountAsStranger(address string) bool {
+// CountAsUnauthenticated counts h as unauthenticated at an address, for a request that a trusted proxy forwards. It
+// fails like SetAddress.
+func (h *Holding) CountAsUnauthenticated(address string) bool {
 	if h == nil {
 		return true
 	}
@@ -103,10 +104,10 @@ func (h *Holding) CountAsStranger(address string) bool {
 	if !h.isEvicted {
 		h.leavePool()
 	}
-	return h.moveTo(&b.strangers, holder{address: address}, b.strangers.limits.Bytes)
+	return h.moveTo(&b.unauthenticated, holder{address: address}, b.unauthenticated.limits.Bytes)
 }
 
-// LogIn moves h to the pool of users, and its connection too if that is a stranger's. A nil grant stands for an anonymous
+// LogIn moves h to the pool of users, and its connection too if that is unauthenticated. A nil grant stands for an anonymous
 // client, and a grant with the permission internal makes both exempt. LogIn reports false if there is no space.
 func (h *Holding) LogIn(g *wire.Grant) bool {
 	if h == nil {
@@ -124,7 +125,7 @@ func (h *Holding) LogIn(g *wire.Grant) bool {
 		who.address = addressOfGrant(g.GetAddress())
 	}
 	limit := b.users.newcomerBytesMax()
-	if h.parent.IsStranger() && !h.parent.moveTo(&b.users, who, limit) {
+	if h.parent.IsUnauthenticated() && !h.parent.moveTo(&b.users, who, limit) {
 		return false
 	}
 	if h.parent != nil && h.parent.pool.Load() == &b.users {
@@ -133,7 +134,7 @@ func (h *Holding) LogIn(g *wire.Grant) bool {
 	return h.moveTo(&b.users, who, limit)
 }
 
-// Exempt stops counting h, and its connection too if that is a stranger's. It is for back ends and nodes, which have limits
+// Exempt stops counting h, and its connection too if that is unauthenticated. It is for back ends and nodes, which have limits
 // of their own.
 func (h *Holding) Exempt() {
 	if h == nil || h.pool.Load() == nil {
@@ -142,7 +143,7 @@ func (h *Holding) Exempt() {
 	h.budget.mu.Lock()
 	defer h.budget.mu.Unlock()
 	h.leavePool()
-	if h.parent.IsStranger() {
+	if h.parent.IsUnauthenticated() {
 		h.parent.leavePool()
 	}
 }
@@ -158,8 +159,10 @@ func (h *Holding) Release() {
 	h.leavePool()
 }
 
-// IsStranger reports whether h is in the pool of strangers.
-func (h *Holding) IsStranger() bool { return h != nil && h.pool.Load() == &h.budget.strangers }
+// IsUnauthenticated reports whether h is in the unauthenticated pool.
+func (h *Holding) IsUnauthenticated() bool {
+	return h != nil && h.pool.Load() == &h.budget.unauthenticated
+}
 
 // IsCounted reports whether h is in any pool.
 func (h *Holding) IsCounted() bool { return h != nil && h.pool.Load() != nil }

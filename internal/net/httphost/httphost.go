@@ -26,7 +26,7 @@ func IsLoopback(hostport string) bool {
 	return strings.EqualFold(host, "localhost") || err == nil && ip.Unmap().IsLoopback()
 }
 
-// IsTrusted reports whether no stranger can choose the address of HOST or HOST:PORT: it is an IP
+// IsTrusted reports whether no attacker can choose the address of HOST or HOST:PORT: it is an IP
 // address, localhost, or one of the server's own names.
 func IsTrusted(hostport string, own ...string) bool {
 	host := HostOf(hostport)

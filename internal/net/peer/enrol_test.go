@@ -43,8 +43,8 @@ func TestEnrolmentAnswersOnce(t *testing.T) {
 	}
 }
 
-// An invalid message from a stranger is not passed on, and ends the connection.
-func TestEnrolmentOfStrangers(t *testing.T) {
+// An invalid message from an unauthenticated client is not passed on, and ends the connection.
+func TestEnrolmentOfUnauthenticatedClients(t *testing.T) {
 	e := NewEnrolment(func(context.Context, *wire.EnrolReq) (*wire.EnrolResp, error) {
 		t.Error("asked")
 		return nil, nil

@@ -86,8 +86,8 @@ func TestMgmtSplitsByALPN(t *testing.T) {
 	wantHello(t, m.Addr().String(), pkitest.Admin(t).PeerClient(rpcnet.ALPNAdmin), "admin")
 }
 
-// Strangers are refused, each in their way, and the port keeps working.
-func TestMgmtRefusesStrangers(t *testing.T) {
+// Unauthenticated clients are refused, each in their way, and the port keeps working.
+func TestMgmtRefusesUnauthenticatedClients(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	reached := make(chan string, 1)
 	handlers := map[string]func(net.Conn){
@@ -195,10 +195,10 @@ func TestMgmtCapsHandshakes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	// Accepts are in order: a node takes the place of the silent stranger.
+	// Accepts are in order: a node takes the place of the silent unauthenticated client.
 	wantHello(t, m.Addr().String(), pkitest.Node(t, "n2").PeerClient(rpcnet.ALPNPeer), "peer")
 	if _, err := silent.Read(make([]byte, 1)); err == nil {
-		t.Fatal("the stranger is still connected")
+		t.Fatal("the unauthenticated client is still connected")
 	}
 }
 

@@ -39,12 +39,12 @@ func (m Memory) Needed(byteBudget uint64) uint64 {
 // orAssumed returns m, or 4 GiB if m is unknown.
 func (m Memory) orAssumed() int { return int(cmp.Or(m, 4<<30)) }
 
-// ClientLimits returns what strangers and users may make the node hold. files is the process's limit of file descriptors, or
-// 0. An eighth of those stays for the management port, the database and back ends.
-func (m Memory) ClientLimits(files int) (strangers, users connlimit.Limits) {
-	strangers = connlimit.Limits{Bytes: min(m.orAssumed()/8, 256<<20), Files: files / 8}
+// ClientLimits returns what unauthenticated clients and users may make the node hold. files is the process's limit of
+// file descriptors, or 0. An eighth of those stays for the management port, the database and back ends.
+func (m Memory) ClientLimits(files int) (unauthenticated, users connlimit.Limits) {
+	unauthenticated = connlimit.Limits{Bytes: min(m.orAssumed()/8, 256<<20), Files: files / 8}
 	users = connlimit.Limits{Bytes: m.UserBytes(0), Files: files / 4 * 3}
-	return strangers, users
+	return unauthenticated, users
 }
 
 // UserBytes returns what users may make the node hold while awakeBytes of the byte budget are in use. Both share half of

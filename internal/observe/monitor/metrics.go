@@ -98,13 +98,13 @@ var (
 	)
 	metricClientMemory = newMetricDesc(
 		"client_memory_bytes",
-		"Estimated memory of the connections, streams and requests of strangers and of users, and its limit.",
+		"Estimated memory of the connections, streams and requests of unauthenticated clients and of users, and its limit.",
 		"pool",
 		"what",
 	)
 	metricClientsShed = newMetricDesc(
 		"clients_shed_total",
-		"Connections, streams and requests of strangers and of users that were refused or ended because their pool of memory was full.",
+		"Connections, streams and requests of clients that were refused or ended because their pool of memory was full.",
 		"pool",
 	)
 	metricDenied = newMetricDesc(
@@ -260,8 +260,8 @@ func (src *Sources) collectClients(to sink) {
 	to.gauge(metricConns, float64(conns.Open))
 	to.counter(metricRefused, conns.Refused, "limit")
 	to.counter(metricRefused, conns.Overflown, "queue")
-	strangers, users := src.ClientMemory()
-	for name, pool := range map[string]connlimit.PoolStats{"strangers": strangers, "users": users} {
+	unauthenticated, users := src.ClientMemory()
+	for name, pool := range map[string]connlimit.PoolStats{"unauthenticated": unauthenticated, "users": users} {
 		to.gauge(metricClientMemory, float64(pool.Bytes), name, "used")
 		to.gauge(metricClientMemory, float64(pool.BytesMax), name, "limit")
 		to.counter(metricClientsShed, pool.Shed, name)

@@ -83,7 +83,7 @@ type Sources struct {
 	BrokenLinks func() []string
 	Callers     func() admission.Stats
 	// ClientMemory returns the state of the budget of connections.
-	ClientMemory func() (strangers, users connlimit.PoolStats)
+	ClientMemory func() (unauthenticated, users connlimit.PoolStats)
 	// Shortfall returns how many sessions spreading has still to move.
 	Shortfall func() int
 	// CellStats describes the work with other cells.

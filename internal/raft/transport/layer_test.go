@@ -33,8 +33,8 @@ func connect(t *testing.T, s *streamLayer) net.Conn {
 	return ours
 }
 
-// TestStrangers: nodes of other clusters, and garbage, get no word to raft.
-func TestStrangers(t *testing.T) {
+// TestForeignNodes: nodes of other clusters, and garbage, get no word to raft.
+func TestForeignNodes(t *testing.T) {
 	id, other := bytes.Repeat([]byte{1}, wire.IDBytes), bytes.Repeat([]byte{7}, wire.IDBytes)
 	n := member(t, Members{Self: "me", ClusterID: id}, nil)
 	for name, c := range map[string]struct {
@@ -120,7 +120,7 @@ func TestMembers(t *testing.T) {
 		{"same cluster", Members{Self: "a", ClusterID: id}, "b", id, "", wire.Code_OK},
 		{"other cluster", Members{Self: "a", ClusterID: id, Servers: known}, "b", other, "", wire.Code_WRONG_CLUSTER},
 		{"a server that has not heard its cluster's id", Members{Self: "a", ClusterID: id, Servers: known}, "b", nil, "", wire.Code_OK},
-		{"a stranger without an id", Members{Self: "a", ClusterID: id, Servers: known}, "c", nil, "", wire.Code_WRONG_CLUSTER},
+		{"an unknown node without an id", Members{Self: "a", ClusterID: id, Servers: known}, "c", nil, "", wire.Code_WRONG_CLUSTER},
 		{"the one that we voted for", Members{Self: "a", VoteServers: []string{"a", "b"}}, "b", id, "", wire.Code_OK},
 		{"an empty node trusts no other", Members{Self: "a"}, "b", id, "", wire.Code_WRONG_CLUSTER},
 		{"not whom we meant", Members{Self: "a", ClusterID: id}, "c", id, "b", wire.Code_UNAVAILABLE},

@@ -49,7 +49,7 @@ func (r *Router) CatchUp(ctx context.Context) error {
 
 // CatchUpPassively waits, like CatchUp, until the local replica has applied all entries that were committed before the
 // call. Unlike CatchUp it normally writes no log entry, so it suits requests that will probably be refused, such as
-// those of strangers. It is slower: if the leader is idle, a follower learns of the last commit only after some tenths
+// those of unauthenticated clients. It is slower: if the leader is idle, a follower learns of the last commit only after some tenths
 // of a second.
 func (r *Router) CatchUpPassively(ctx context.Context) error {
 	if r.cfg.Leader == nil {

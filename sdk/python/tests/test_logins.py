@@ -21,7 +21,7 @@ def test_a_login_opens_and_lists_its_session(connect, session_id, user):
     assert list(client.list("counter")) == [session_id]
     assert list(connect().list("counter", identity=user)) == [session_id]
     with pytest.raises(baton.AccessError):
-        connect(credentials="stranger").session(session_id).query("count")
+        connect(credentials="unauthorized").session(session_id).query("count")
 
 
 def test_a_login_lists_its_tag(connect, session_id, user):
@@ -31,7 +31,7 @@ def test_a_login_lists_its_tag(connect, session_id, user):
     assert list(client.list("counter", tag=tag, opened_by="user")) == [listed]
     assert list(connect().list("counter", tag=tag, after=listed)) == []
     with pytest.raises(baton.AccessError):
-        list(connect(credentials="stranger").list("counter", tag=tag))
+        list(connect(credentials="unauthorized").list("counter", tag=tag))
 
 
 def test_a_login_does_not_open_its_ended_session_again(connect, session_id, user):

@@ -289,9 +289,9 @@ export async function checkChats(t, nodes, baton, logBytes) {
       await until(() => tab.isLoaded)
       assert.deepEqual(renders, [[true, length]])
     }
-    const stranger = openTab(t, 'loaded', 'eve')
-    await show([stranger], 'error')
-    assert.equal(stranger.isLoaded, false)
+    const unauthorized = openTab(t, 'loaded', 'eve')
+    await show([unauthorized], 'error')
+    assert.equal(unauthorized.isLoaded, false)
   })
 
   await t.test("a page's requests take effect in their order, also if it awaits none", async t => {
@@ -399,9 +399,9 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await ask(tab, 'q', ['Q'])
     await show([tab], 'ready', 'p', '|half', 'q', '|Q')
     assert.equal(tab.errorOf(tab.messages[1].id), 'An error occurred.')
-    const stranger = openTab(t, 3, 'eve')
-    await show([stranger], 'error')
-    assert.equal(stranger.error.code, 'permission_denied')
+    const unauthorized = openTab(t, 3, 'eve')
+    await show([unauthorized], 'error')
+    assert.equal(unauthorized.error.code, 'permission_denied')
   })
 
   await t.test('a late turn writes as little log as an early one', async t => {

@@ -133,12 +133,12 @@ test('a page sends what its document has beyond the stored one, and nothing else
   assert.deepEqual([same.saved, pages.calls.length], [true, calls])
 
   const doc = copy(),
-    stranger = new Y.Doc()
+    unrelated = new Y.Doc()
   doc.getText().delete(0, 3)
-  append({ doc: stranger }, 'never arrives')
+  append({ doc: unrelated }, 'never arrives')
   Y.applyUpdate(
     doc,
-    updateOf(doc => append({ doc }, 'cannot be placed'), stranger),
+    updateOf(doc => append({ doc }, 'cannot be placed'), unrelated),
   )
   await (await pages.open('eve', { doc })).whenSaved()
   assert.equal(await storedText(pages), 'two')

@@ -38,7 +38,7 @@ def logout(r):
 
 
 urlpatterns = [
-    path("", lambda r: HttpResponse("hello " + r.session.get("user", "stranger"))),
+    path("", lambda r: HttpResponse("hello " + r.session.get("user", "anonymous"))),
     path("login", login),
     path("write", write),
     path("logout", logout),

@@ -17,7 +17,7 @@ app.use(
     cookie: { maxAge: 3600_000 },
   }),
 )
-app.get('/', (req, res) => res.send('hello ' + (req.session.user ?? 'stranger')))
+app.get('/', (req, res) => res.send('hello ' + (req.session.user ?? 'anonymous')))
 app.get('/login', (req, res, next) =>
   req.session.regenerate(e => {
     if (e) return next(e)

@@ -6,5 +6,5 @@ switch (parse_url($_SERVER['REQUEST_URI'], PHP_URL_PATH)) {
   case '/login': session_regenerate_id(true); $_SESSION['user'] = 'ada'; echo 'in'; break;
   case '/write': $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1; echo 'n ', $_SESSION['n']; break;
   case '/logout': session_destroy(); echo 'out'; break;
-  default: echo 'hello ', $_SESSION['user'] ?? 'stranger';
+  default: echo 'hello ', $_SESSION['user'] ?? 'anonymous';
 }

@@ -67,7 +67,7 @@ class Dispatcher:
 
     def _start_run(self, run: Message) -> None:
         exchange, cache = Exchange(run["id"], self._send), self._runtime.cache
-        if run["kind"] in LOGIN_KINDS:  # a stranger's login must not displace a cached state
+        if run["kind"] in LOGIN_KINDS:  # a refused login must not displace a cached state
             return self._start(run, exchange, State())
         if "state" in run:
             try:

@@ -67,7 +67,7 @@ const responseMs = 2500
  */
 const pivotMs = 1000
 /** How long all nodes must respond with `wrong_cluster` before the attachment ends with that error. */
-const strangerMs = 3000
+const wrongClusterMs = 3000
 
 const hopelessCodes = [
   'session_exists',
@@ -102,7 +102,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #opening: Opening | undefined
   #instance = randomBytes(16)
   #openCopies = 0
-  #strangers = 0
+  #wrongClusterCount = 0
   #isHunting = false
   #serving: Channel | undefined
   #trying: { channel: Channel; settle(last?: Frame): void } | undefined
@@ -325,14 +325,14 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
       { code } = error,
       opening = this.#opening,
       { attached } = this
-    this.#strangers = code === 'wrong_cluster' ? this.#strangers + 1 : 0
+    this.#wrongClusterCount = code === 'wrong_cluster' ? this.#wrongClusterCount + 1 : 0
     if (this.handleFinal(error)) return
     if (refusalCodes.includes(code)) {
       if (!this.#token.renews(error)) this.end(error)
     } else if (hopelessCodes.includes(code) || (!attached && this.#givesUpAt(code))) {
       this.end(error)
     } else if (code === 'wrong_cluster') {
-      this.#onStranger(socket, error, bye.clusterId)
+      this.#onWrongCluster(socket, error, bye.clusterId)
     } else if (opening && !opening.isNamed && bye.otherSession) {
       // the id belongs to a cell that is down
       this.access.id = bye.otherSession
@@ -354,13 +354,14 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
    * a backup, and the client attaches as a new instance. Otherwise the client tries the other nodes, and finally gives
    * up.
    */
-  #onStranger(socket: Socket, error: BatonError, clusterId: Uint8Array): void {
+  #onWrongCluster(socket: Socket, error: BatonError, clusterId: Uint8Array): void {
     const { connection } = this.access
     if (clusterId.length > 0 && this.attached?.clusterId.subarray(0, 8).every((byte, i) => byte === clusterId[i])) {
       this.#replaceInstance(
         new BatonError('client_gone', 'the cluster was restored from a backup, and may have lost the latest calls'),
       )
-    } else if (this.#strangers > connection.nodeCount && now() - (this.#lostAt ?? 0) > strangerMs) this.end(error)
+    } else if (this.#wrongClusterCount > connection.nodeCount && now() - (this.#lostAt ?? 0) > wrongClusterMs)
+      this.end(error)
     else connection.leave(socket)
   }
 

@@ -1,7 +1,7 @@
 // Thousands of honest pages return at once to a node that has restarted. Each has a user, a session and a listener.
 // It fails unless all get in again, with the node's memory below its limit.
 //
-//   make build sdk && node test/bench/strangers/return.mjs [--pages 5000] [--proxy]
+//   make build sdk && node test/bench/abuse/return.mjs [--pages 5000] [--proxy]
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'

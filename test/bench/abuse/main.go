@@ -1,10 +1,10 @@
-// Command strangers measures what clients without credentials cost the others. It runs three
+// Command abuse measures what clients without credentials cost the others. It runs three
 // nodes, writes to them at a steady rate, and compares the latency of the writes in quiet times
 // with that under --rate attempts a second to open a session:
 //
-//	make build && go run ./test/bench/strangers
+//	make build && go run ./test/bench/abuse
 //
-// The strangers are a process of low priority: elsewhere they would have machines of their own.
+// The attackers are a process of low priority: elsewhere they would have machines of their own.
 // Nodes slow them down, so the report has how many attempts were in fact made and refused.
 //
 // With --user, one user with credentials sends expensive requests instead. With --http too, it sends them to the HTTP API.
@@ -41,15 +41,15 @@ import (
 
 var (
 	binary   = flag.String("baton", "bin/baton", "the program that runs the nodes")
-	rate     = flag.Int("rate", 10_000, "attempts a second, of all strangers together")
+	rate     = flag.Int("rate", 10_000, "attempts a second, of all attackers together")
 	writers  = flag.Int("writers", 32, "clients with a session each")
 	writes   = flag.Int("writes", 300, "writes a second, of all writers together")
-	attack   = flag.String("attack", "", "only be the strangers, of the nodes at these addresses, until standard input ends")
+	attack   = flag.String("attack", "", "only be the attackers, of the nodes at these addresses, until standard input ends")
 	certs    = flag.String("pki", "", "with --attack: directory with the cluster's ca.crt")
-	sources  = flag.Int("addresses", 50, "loopback addresses of the strangers, up to 250; each has a connection to each node")
+	sources  = flag.Int("addresses", 50, "loopback addresses of the attackers, up to 250; each has a connection to each node")
 	waiting  = flag.Int("waiting", 4, "attempts without an answer on each connection, at most")
-	resume   = flag.Bool("resume", false, "the strangers guess sessions and secrets, instead of opening sessions")
-	user     = flag.String("user", "", "instead of strangers, a user sends small-writes, large-writes, large-reads, attachments or opens")
+	resume   = flag.Bool("resume", false, "the attackers guess sessions and secrets, instead of opening sessions")
+	user     = flag.String("user", "", "instead of attackers, a user sends small-writes, large-writes, large-reads, attachments or opens")
 	overHTTP = flag.String("http", "", "with --user: the requests go over HTTP, from a page, an anonymous page or a token with a rate")
 	limit    = flag.String("user-rate", "2MiB", "the cluster's setting user-rate")
 	mgmt     = flag.String("mgmt", "", "with --attack: the management addresses")
@@ -77,7 +77,7 @@ func main() {
 		case *attack != "" && *user != "":
 			return beUser(ctx)
 		case *attack != "":
-			return beStrangers(ctx)
+			return runAttackers(ctx)
 		}
 		return compare(ctx, r)
 	})
@@ -92,7 +92,7 @@ func compare(ctx context.Context, r *harness.Run) error {
 		return err
 	}
 	defer nodes.Close()
-	nodes.AddFlags("--auth", "tokens", "--set", "user-rate="+*limit, "--web") // they refuse strangers, as nodes do by default
+	nodes.AddFlags("--auth", "tokens", "--set", "user-rate="+*limit, "--web") // they require credentials, as nodes do by default
 	if err := nodes.Run(ctx); err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (m *measurement) write(ctx context.Context) (harness.Figures, error) {
 	}})
 }
 
-// disturb measures writes while strangers try to open sessions.
+// disturb measures writes while attackers try to open sessions.
 func (m *measurement) disturb(ctx context.Context, c *cluster) (harness.Figures, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -185,7 +185,7 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) (harness.Figures,
 	}
 	var attempts int
 	if _, err := fmt.Fscanln(out, &attempts); err != nil { // they are connected
-		return nil, fmt.Errorf("the strangers cannot connect: %w", err)
+		return nil, fmt.Errorf("the attackers cannot connect: %w", err)
 	}
 	begun := time.Now()
 	figures, err := m.write(ctx)
@@ -194,15 +194,15 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) (harness.Figures,
 		return nil, err
 	}
 	if _, err := fmt.Fscanln(out, &attempts); err != nil {
-		return nil, fmt.Errorf("the strangers gave up: %w", err)
+		return nil, fmt.Errorf("the attackers gave up: %w", err)
 	}
 	answered := harness.Figure{Name: "attempts_answered_per_s", Value: float64(attempts) / time.Since(begun).Seconds()}
 	return append(figures, answered), cmd.Wait()
 }
 
-// beStrangers tries to open sessions without credentials, at the rate, until standard input
+// runAttackers tries to open sessions without credentials, at the rate, until standard input
 // ends, and prints how often they were refused.
-func beStrangers(ctx context.Context) error {
+func runAttackers(ctx context.Context) error {
 	conns, err := connect(ctx)
 	if err != nil {
 		return err
@@ -280,7 +280,7 @@ func attempt(ctx context.Context, conn *quic.Conn) error {
 		return err
 	}
 	if code := answer.GetBye().GetCode(); code != want {
-		return fmt.Errorf("a stranger got %v: %v", code, &answer)
+		return fmt.Errorf("an attacker got %v: %v", code, &answer)
 	}
 	return nil
 }

@@ -1,6 +1,6 @@
 // Bob calls a quick handler, in turns alone and beside a user who repeats a slow query in each of 100 sessions.
 //
-//   make build sdk && node test/bench/strangers/turns.mjs [--slow-ms 30] [--seconds 10]
+//   make build sdk && node test/bench/abuse/turns.mjs [--slow-ms 30] [--seconds 10]
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -71,7 +71,7 @@ var floods = map[string]flood{
 }
 
 const (
-	allPorts  = "all-ports" // stands for all floods of strangers at once
+	allPorts  = "all-ports" // stands for all floods of unauthenticated clients at once
 	eachFlood = "each"      // stands for all of floodNames, one after another
 )
 
