@@ -35,7 +35,7 @@ type Status struct {
 	Quorum           int  `json:"quorum"`
 	FailureTolerance int  `json:"failure_tolerance"`
 	// SurvivesZoneLoss is set if the voters have zones, and the loss of any one zone would leave each cell a quorum
-	// of sound voters. CriticalZones lists the zones whose loss would not. A voter without a zone counts as being in all.
+	// of healthy voters. CriticalZones lists the zones whose loss would not. A voter without a zone counts as being in all.
 	SurvivesZoneLoss bool     `json:"survives_zone_loss"`
 	CriticalZones    []string `json:"critical_zones,omitempty"`
 	// NodesMissing is how many more nodes the first node of the cluster expects. It does not affect Healthy.

@@ -250,7 +250,7 @@ func formatZones(st admin.Status) string {
 		return line + ": survives the loss of any one zone"
 	case len(without) > 0:
 		return line + ": may not survive the loss of a zone; start " + strings.Join(without, ", ") + " with --zone"
-	case len(st.CriticalZones) == 0: // a cell has no sound voter
+	case len(st.CriticalZones) == 0: // a cell has no healthy voter
 		return line + ": does not survive the loss of a zone"
 	}
 	return line + ": does not survive the loss of zone " + strings.Join(

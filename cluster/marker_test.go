@@ -135,7 +135,7 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 	}
 	close(release)
 	for _, future := range futures {
-		_ = future.Error() // a busy leader may have lost its office
+		_ = future.Error() // a busy leader may have lost its leadership
 	}
 }
 

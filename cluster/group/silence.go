@@ -120,7 +120,7 @@ func (w *leaderWatch) outlastsStall(ctx context.Context, contact time.Time) bool
 
 func describeLoss(finding probe.Finding) string {
 	if finding == probe.Responds {
-		return "the leader's process hangs, or has given up its office"
+		return "the leader's process hangs, or has given up its leadership"
 	}
 	return "a majority finds the leader's machine silent or its port closed"
 }

@@ -241,7 +241,7 @@ func TestStormOutlastsTheSuccessorsWord(t *testing.T) {
 	}
 }
 
-// An attempt at the successor while the owner is still in office waits there.
+// An attempt at the successor while the owner still has the session waits there.
 func TestAttemptStandsBy(t *testing.T) {
 	s := withSuccessor(t, 0, nil)
 	s.write("w1")
@@ -258,7 +258,7 @@ func TestAttemptStandsBy(t *testing.T) {
 }
 
 // One that lost the owner for another reason than its end finds it there.
-func TestAttemptFindsTheOwnerInOffice(t *testing.T) {
+func TestAttemptFindsTheOwnerServing(t *testing.T) {
 	s := withSuccessor(t, 0, nil)
 	s.write("w1")
 	s.want(s.frame(1, byeFrame(wire.Code_RETRY)), "drop 1\ndial 2 b:1 attach standby")
@@ -274,7 +274,7 @@ func TestAttemptFindsTheOwnerInOffice(t *testing.T) {
 
 // A successor that owns the session already says so, and speaks next: a second
 // attachment there would displace the one that it is making.
-func TestAttemptFindsTheSuccessorInOffice(t *testing.T) {
+func TestAttemptFindsTheSuccessorServing(t *testing.T) {
 	s := withSuccessor(t, 0, nil)
 	s.write("w1")
 	s.want(s.lost(1), "drop 1\ndial 2 b:1 attach standby")

@@ -148,7 +148,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		if ns.Reachable {
 			ns.Faults = append(ns.Faults, lagFaults(ns.AppliedIndex, newest)...)
 		}
-		if isSoundVoter(ns) {
+		if isHealthyVoter(ns) {
 			reachable++
 		}
 		out.Healthy = out.Healthy && ns.Reachable && (ns.State == "active" || ns.State == "draining") && len(ns.Faults) == 0
@@ -183,13 +183,13 @@ func addReports(st *admin.Status, reports map[string]nodeReport) (suspects map[s
 	return suspects, newest
 }
 
-func isSoundVoter(n *admin.NodeStatus) bool { return n.Voter && n.Reachable && len(n.Faults) == 0 }
+func isHealthyVoter(n *admin.NodeStatus) bool { return n.Voter && n.Reachable && len(n.Faults) == 0 }
 
 // judgeZones returns SurvivesZoneLoss and CriticalZones of admin.Status for the nodes of one cell.
 func judgeZones(nodes []admin.NodeStatus, quorum int) (survives bool, critical []string) {
 	votes, total := map[string]int{}, 0
 	for _, n := range nodes {
-		if n.Zone != "" && isSoundVoter(&n) {
+		if n.Zone != "" && isHealthyVoter(&n) {
 			votes[n.Zone]++
 			total++
 		}
@@ -276,13 +276,13 @@ func lagFaults(applied, newest uint64) []admin.Fault {
 }
 
 // failureTolerance returns how many more voters may fail, negative if the cluster cannot
-// write. sound counts the reachable voters without a fault. If there is a leader, a quorum
+// write. healthy counts the reachable voters without a fault. If there is a leader, a quorum
 // evidently votes despite any faults.
-func failureTolerance(sound, quorum int, led bool) int {
+func failureTolerance(healthy, quorum int, led bool) int {
 	if led {
-		return max(sound-quorum, 0)
+		return max(healthy-quorum, 0)
 	}
-	return sound - quorum
+	return healthy - quorum
 }
 
 // countVotes gets the pending and missing votes from the leader. Without a leader both are

@@ -29,11 +29,11 @@ func TestExpiryOfASession(t *testing.T) {
 // its nodes are new or have other faults.
 func TestTolerance(t *testing.T) {
 	for _, c := range []struct {
-		sound, quorum int
-		led           bool
-		want          int
+		healthy, quorum int
+		led             bool
+		want            int
 	}{{3, 2, true, 1}, {0, 2, true, 0}, {1, 2, false, -1}, {2, 2, false, 0}} {
-		if got := failureTolerance(c.sound, c.quorum, c.led); got != c.want {
+		if got := failureTolerance(c.healthy, c.quorum, c.led); got != c.want {
 			t.Errorf("%+v: %d", c, got)
 		}
 	}

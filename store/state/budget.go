@@ -82,16 +82,16 @@ func (r *Reader) IsShortOfDisk() bool {
 	if !slices.ContainsFunc(r.cluster.GetLowDisks(), r.IsValidOwner) {
 		return false
 	}
-	low, sound := 0, 0
+	low, healthy := 0, 0
 	for _, id := range r.cluster.GetVoters() {
 		switch w := r.Worker(id); {
 		case r.HasLowDisk(id):
 			low++
 		case w != nil && w.State != wire.WorkerState_WORKER_STATE_FENCED:
-			sound++
+			healthy++
 		}
 	}
-	return low > 0 && sound <= len(r.cluster.GetVoters())/2
+	return low > 0 && healthy <= len(r.cluster.GetVoters())/2
 }
 
 // HasLowDisk reports whether the current incarnation of a worker has reported that its free disk space is below the

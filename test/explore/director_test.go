@@ -58,8 +58,8 @@ type moveKey struct {
 	in tell
 }
 
-// office has all states of moves that were met.
-type office struct {
+// moveGraph has all states of moves that were met.
+type moveGraph struct {
 	b     *book
 	steps memo[moveKey, stepped]
 	begun memo[moveStart, stepped]
@@ -71,14 +71,14 @@ const timeout = 9 * time.Second
 
 // begin makes a move and starts it, up to the point where it proposes its
 // first command.
-func (o *office) begin(s moveStart) stepped {
+func (o *moveGraph) begin(s moveStart) stepped {
 	return o.begun.get(s, func() stepped {
 		h, _, w := o.birth(s)
 		return stepped{o.enter(h, moveState{start: s}), w}
 	})
 }
 
-func (o *office) birth(s moveStart) (h *migrate.Move, now time.Duration, w wants) {
+func (o *moveGraph) birth(s moveStart) (h *migrate.Move, now time.Duration, w wants) {
 	if s.adopted {
 		h = migrate.AdoptMove(o.b.migration(s.m), 0)
 		return h, 0, o.wants(h.Step(0, migrate.Input{Kind: migrate.InStart}))
@@ -94,7 +94,7 @@ func (o *office) birth(s moveStart) (h *migrate.Move, now time.Duration, w wants
 	return h, 0, o.wants(h.Step(0, migrate.Input{Kind: migrate.InConfirmed, TimeUS: uint64(s.time) * tickUS}))
 }
 
-func (o *office) wants(acts []migrate.Action) (w wants) {
+func (o *moveGraph) wants(acts []migrate.Action) (w wants) {
 	for _, a := range acts {
 		switch a.Kind {
 		case migrate.ActPropose:
@@ -121,7 +121,7 @@ func (o *office) wants(acts []migrate.Action) (w wants) {
 }
 
 // step gives an input to the move at number n.
-func (o *office) step(n uint32, in tell) stepped {
+func (o *moveGraph) step(n uint32, in tell) stepped {
 	return o.steps.get(moveKey{n, in}, func() stepped {
 		var ins []tell
 		at := n
@@ -142,7 +142,7 @@ func (o *office) step(n uint32, in tell) stepped {
 	})
 }
 
-func (o *office) tell(h *migrate.Move, now time.Duration, in tell) (time.Duration, wants) {
+func (o *moveGraph) tell(h *migrate.Move, now time.Duration, in tell) (time.Duration, wants) {
 	v := migrate.Input{Kind: in.kind}
 	if in.bad {
 		v.Err = wire.Errorf(wire.Code_UNAVAILABLE, "lost")
@@ -189,7 +189,7 @@ func (b *book) migration(m move) *wire.Migration {
 }
 
 // enter numbers the state that h is in.
-func (o *office) enter(h *migrate.Move, at moveState) uint32 {
+func (o *moveGraph) enter(h *migrate.Move, at moveState) uint32 {
 	v := reflect.ValueOf(h).Elem()
 	warm := v.FieldByName("warm")
 	flight := ""
@@ -223,14 +223,14 @@ func (o *office) enter(h *migrate.Move, at moveState) uint32 {
 }
 
 // origin is what the move was born with.
-func (o *office) origin(at moveState) moveStart {
+func (o *moveGraph) origin(at moveState) moveStart {
 	for at.parent != 0 {
 		at = o.at(at.parent)
 	}
 	return at.start
 }
 
-func (o *office) at(n uint32) moveState {
+func (o *moveGraph) at(n uint32) moveState {
 	o.all.mu.RLock()
 	defer o.all.mu.RUnlock()
 	return o.all.by[n]

@@ -167,7 +167,7 @@ type state struct {
 type world struct {
 	scope
 	b     *book
-	o     *office
+	o     *moveGraph
 	first uint32
 }
 
@@ -177,7 +177,7 @@ func newWorld(sc scope) *world {
 	b, first := newBook(int(sc.clients), sc.shared)
 	b.batches = sc.batches > 0
 	b.alarms = sc.alarms > 0
-	return &world{scope: sc, b: b, o: &office{b: b}, first: first}
+	return &world{scope: sc, b: b, o: &moveGraph{b: b}, first: first}
 }
 
 func (w *world) Init() (s state) {

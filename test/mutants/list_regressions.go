@@ -108,7 +108,7 @@ var regressions = []Mutant{
 	{
 		Name:      "undialable-leader-stays",
 		Invariant: "P11",
-		Fault:     "a leader that nobody can dial keeps its office",
+		Fault:     "a leader that nobody can dial keeps its leadership",
 		Storm:     "closed-port",
 		Edits: []Edit{
 			{"internal/raft/contact/contact.go", "if t.addStrike(t.facts.Term) < strikesMax {", "if true {"},

@@ -47,12 +47,12 @@ type DiskWatch struct {
 
 // Run watches the disk until ctx ends. It may begin before the worker has registered.
 func (w *DiskWatch) Run(ctx context.Context) {
-	soundAt, notFullAt := w.Clock.Now(), w.Clock.Now()
+	healthyAt, notFullAt := w.Clock.Now(), w.Clock.Now()
 	for ; ctx.Err() == nil; _ = env.Sleep(ctx, w.Clock, diskCheckEvery) {
 		w.Volume.ExpectDeletions(w.missesDeletions(ctx))
 		state, now := w.Volume.Check(w.isNeeded()), w.Clock.Now()
 		if state == wire.DiskOK {
-			soundAt = now
+			healthyAt = now
 		}
 		if state != wire.DiskFull {
 			notFullAt = now
@@ -64,7 +64,7 @@ func (w *DiskWatch) Run(ctx context.Context) {
 			w.EndIncarnation()
 		default:
 			w.report(ctx, self, state != wire.DiskOK)
-			w.stepAside(ctx, self, now-soundAt >= drainAfter)
+			w.stepAside(ctx, self, now-healthyAt >= drainAfter)
 		}
 	}
 }

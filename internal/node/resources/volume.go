@@ -13,7 +13,7 @@ import (
 const (
 	// measureEveryBytes is how much the node writes between two measurements of the free space.
 	measureEveryBytes = 1 << 20
-	// recoveryTime is how long a low disk must have had space before it counts as sound, because compactions make the
+	// recoveryTime is how long a low disk must have had space before it counts as healthy, because compactions make the
 	// free space swing.
 	recoveryTime = 5 * time.Second
 )
@@ -89,7 +89,7 @@ func (v *Volume) Check(needed bool) wire.DiskState {
 	v.needed = needed
 	v.measure()
 	bytes := v.size.Ballast()
-	hasSpace := v.State() == wire.DiskOK && v.free >= v.soundBytes()+bytes
+	hasSpace := v.State() == wire.DiskOK && v.free >= v.healthyBytes()+bytes
 	v.mu.Unlock()
 	if v.cfg.KeepsBallast && hasSpace && v.cfg.Ballast.Bytes() < bytes {
 		if err := v.cfg.Ballast.Create(bytes); err != nil {
@@ -113,8 +113,8 @@ func (v *Volume) expectsDeletions() bool {
 	return v.freeing
 }
 
-// soundBytes returns the free space from which a low disk recovers.
-func (v *Volume) soundBytes() uint64 { return v.size.Reserve() + v.size.Reserve()/4 }
+// healthyBytes returns the free space from which a low disk recovers.
+func (v *Volume) healthyBytes() uint64 { return v.size.Reserve() + v.size.Reserve()/4 }
 
 // measure updates the free space and the state. v.mu is held.
 func (v *Volume) measure() {
@@ -130,7 +130,7 @@ func (v *Volume) measure() {
 		v.repairBytes = 0
 	}
 	now := v.cfg.Clock.Now()
-	if v.free < v.soundBytes() {
+	if v.free < v.healthyBytes() {
 		v.crampedAt = now
 	}
 	switch {

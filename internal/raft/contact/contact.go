@@ -7,13 +7,13 @@
 // So time is divided into rounds. In each round a follower pings its leader, and says whether it hears the leader. Three
 // rules follow from the pings:
 //
-//  1. A leader is sound while it forms a majority with the voters that hear it and ping it.
-//  2. A follower is cut off if it has lost one of the two directions while a leader is sound. It then gives up its
-//     sessions, because the others can serve them. A follower without a sound leader pings all voters, and learns from
-//     them whether there is one. In an election or an outage no leader is sound, so nobody is cut off. A follower that
+//  1. A leader has a quorum while it forms a majority with the voters that hear it and ping it.
+//  2. A follower is cut off if it has lost one of the two directions while a leader has a quorum. It then gives up its
+//     sessions, because the others can serve them. A follower that knows no leader with a quorum pings all voters, and learns from
+//     them whether there is one. In an election or an outage no leader has a quorum, so nobody is cut off. A follower that
 //     hears a leader but can dial no majority cannot ask, and is cut off too.
-//  3. A leader that is not sound hands its office to a voter that exchanges pings with a majority. If there is no such
-//     voter, no other leader would do better, and the leader stays. So the office never goes round in a circle. Until
+//  3. A leader without a quorum transfers leadership to a voter that exchanges pings with a majority. If there is no such
+//     voter, no other leader would do better, and the leader stays. So leadership never goes round in a circle. Until
 //     that is decided, the leader fences nobody: the renewals that it misses may be its own fault.
 //
 // All waits count rounds and not time, so a process that was paused does not blame the network. The findings are hints:
@@ -47,8 +47,8 @@ type Ping struct {
 
 // Pong is the response to a Ping. The zero value stands for the response of a server that does not know pings.
 type Pong struct {
-	// SoundTerm is the term of a sound leader, or 0. That leader is the responder, or has just told it so.
-	SoundTerm uint64 `json:"sound_term,omitempty"`
+	// QuorumTerm is the term of a leader with a quorum, or 0. That leader is the responder, or has just told it so.
+	QuorumTerm uint64 `json:"quorum_term,omitempty"`
 	// Leads is true if the responder is the leader.
 	Leads bool `json:"leads,omitempty"`
 	// Commit is the responder's commit index.
@@ -102,11 +102,11 @@ type Status struct {
 	Loss Loss
 	// CutOff is true if the Loss is this server's own fault, by rule 2.
 	CutOff bool
-	// HasMajority is as in Pong. Voters ping each other only while they have no sound leader.
+	// HasMajority is as in Pong. Voters ping each other only while they know no leader with a quorum.
 	HasMajority bool
-	// Successors is set on a leader that must hand over its office. It lists the voters that can take it.
+	// Successors is set on a leader that must transfer leadership. It lists the voters that can take it.
 	Successors []string
-	// MayHandOver is true on a leader that has Successors, or that was sound a moment ago and may have some soon.
+	// MayHandOver is true on a leader that has Successors, or that had a quorum a moment ago and may have some soon.
 	MayHandOver bool
 }
 
@@ -133,8 +133,8 @@ type Tracker struct {
 	// strikes counts the rounds of the term strikesTerm in which this server was at fault.
 	strikes     int
 	strikesTerm uint64
-	// lastSoundTerm is the last term in which this server was a sound leader.
-	lastSoundTerm uint64
+	// lastQuorumTerm is the last term in which this server was a leader with a quorum.
+	lastQuorumTerm uint64
 }
 
 // NewTracker returns the Tracker of the server with the id self.
@@ -145,7 +145,7 @@ func NewTracker(self string) *Tracker {
 // ReceivePing records another server's ping, and returns the response.
 func (t *Tracker) ReceivePing(p Ping) Pong {
 	t.pings[p.From] = received[Ping]{p, t.round}
-	return Pong{SoundTerm: t.soundTerm(), Leads: t.facts.Leader == t.self, Commit: t.facts.Commit, HasMajority: t.hasMajority()}
+	return Pong{QuorumTerm: t.quorumTerm(), Leads: t.facts.Leader == t.self, Commit: t.facts.Commit, HasMajority: t.hasMajority()}
 }
 
 // ReceivePong records a voter's response to a ping.
@@ -195,7 +195,7 @@ func (t *Tracker) NextPing() (ping Ping, to []string) {
 		ping.Hears = t.facts.Leader
 	}
 	to = []string{t.facts.Leader}
-	if t.soundTerm() == 0 || t.lostRounds > 0 {
+	if t.quorumTerm() == 0 || t.lostRounds > 0 {
 		to = append(to, t.facts.Voters...)
 	}
 	slices.Sort(to)
@@ -207,14 +207,14 @@ func (t *Tracker) NextPing() (ping Ping, to []string) {
 func (t *Tracker) judgeLeader() Status {
 	t.lostRounds = 0
 	t.starvedRounds = 0
-	if t.soundTerm() != 0 {
+	if t.quorumTerm() != 0 {
 		t.strikes = 0
-		t.lastSoundTerm = t.facts.Term
+		t.lastQuorumTerm = t.facts.Term
 		return Status{HasMajority: true}
 	}
 	if t.addStrike(t.facts.Term) < strikesMax {
-		// A new leader is not sound yet either, and must fence its lost predecessor without delay.
-		return Status{MayHandOver: t.lastSoundTerm == t.facts.Term}
+		// A new leader has no quorum yet either, and must fence its lost predecessor without delay.
+		return Status{MayHandOver: t.lastQuorumTerm == t.facts.Term}
 	}
 	var successors []string
 	for _, id := range t.facts.Voters {
@@ -258,7 +258,7 @@ func (t *Tracker) assignBlame() {
 	if !t.hasPinged { // a server that has just started or joined lacks responses only because it has not asked
 		return
 	}
-	if term := t.reportedSoundTerm(); term != 0 {
+	if term := t.reportedQuorumTerm(); term != 0 {
 		t.addStrike(term)
 	} else if t.hearsLeader() && !t.formsMajority(t.responds) {
 		t.addStrike(t.facts.Term)
@@ -280,13 +280,13 @@ func (t *Tracker) hearsLeader() bool {
 	return t.facts.Leader != "" && t.facts.Leader != t.self && t.heardRound >= t.round-recentRounds
 }
 
-// soundTerm returns the current term if this server is a sound leader, or if its leader has said that it is. Otherwise
+// quorumTerm returns the current term if this server is a leader with a quorum, or if its leader has said that it has one. Otherwise
 // it returns 0.
-func (t *Tracker) soundTerm() uint64 {
+func (t *Tracker) quorumTerm() uint64 {
 	if t.facts.Leader != t.self {
 		// A former leader repeats what it was told. Passing that on could keep a report alive in a circle.
 		if fromLeader := t.pongs[t.facts.Leader].message; fromLeader.Leads {
-			return fromLeader.SoundTerm
+			return fromLeader.QuorumTerm
 		}
 		return 0
 	}
@@ -296,12 +296,12 @@ func (t *Tracker) soundTerm() uint64 {
 	return 0
 }
 
-// reportedSoundTerm returns the highest SoundTerm among the responses of the last round. Older responses do not count,
+// reportedQuorumTerm returns the highest QuorumTerm among the responses of the last round. Older responses do not count,
 // so that the reports of a leader that has just stopped add up to fewer than strikesMax rounds.
-func (t *Tracker) reportedSoundTerm() (term uint64) {
+func (t *Tracker) reportedQuorumTerm() (term uint64) {
 	for _, pong := range t.pongs {
 		if pong.round == t.round-1 {
-			term = max(term, pong.message.SoundTerm)
+			term = max(term, pong.message.QuorumTerm)
 		}
 	}
 	return term

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// cell plays rounds among trackers. Server a leads, and keeps the office.
+// cell plays rounds among trackers. Server a is always the leader.
 type cell struct {
 	ids      []string
 	trackers map[string]*Tracker
@@ -164,7 +164,7 @@ func TestEachTermHasItsOwnPatience(t *testing.T) {
 }
 
 // A server has just started and heard the leader, which stops before it has responded to a ping. The other voter still
-// reports a sound leader for some rounds.
+// reports a leader with a quorum for some rounds.
 func TestLeaderStopsBeforeTheFirstPing(t *testing.T) {
 	c := newCell("abc")
 	c.trackers["b"] = NewTracker("b")

@@ -128,8 +128,8 @@ func (w *Watch) sendPing(ctx context.Context, to string, ping Ping) {
 
 func (w *Watch) handOver(ctx context.Context, successors []string) {
 	defer w.handingOver.Store(false)
-	w.cfg.Log.Warn("too few voters can connect to this leader's management port: it hands over its office")
+	w.cfg.Log.Warn("too few voters can connect to this leader's management port: it transfers leadership")
 	if err := w.cfg.HandOver(ctx, successors); err != nil && ctx.Err() == nil {
-		w.cfg.Log.Warn("this leader could not hand over its office", "err", err)
+		w.cfg.Log.Warn("this leader could not transfer leadership", "err", err)
 	}
 }

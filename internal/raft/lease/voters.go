@@ -13,7 +13,7 @@ type Electorate struct {
 	// Earlier are former sets of voters that may still support a lease.
 	Earlier [][]string
 	// MayFence is true if Earlier is complete, no change of voters is pending, and the leader is not about to hand over
-	// its office.
+	// its leadership.
 	MayFence bool
 }
 
