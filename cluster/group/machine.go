@@ -65,7 +65,7 @@ type Commands interface {
 	// FollowsPrevious reports whether cmd must be in the same entry as the command before it.
 	FollowsPrevious(cmd *wire.Command) bool
 	// WrittenSession returns the id of the session if cmd is a session's write, and otherwise "". Only such commands may
-	// wait for the beat.
+	// wait for the batch delay.
 	WrittenSession(cmd *wire.Command) string
 	// Noop returns a new command that only advances the log.
 	Noop() *wire.Command

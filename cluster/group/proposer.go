@@ -70,11 +70,11 @@ type proposer struct {
 	// pause is the current backoff before a failed batch is retried. A success or a new route resets it to 0.
 	pause time.Duration
 	// paused is the timer of the backoff in progress, or nil. No batch is started while it is set.
-	paused env.Timer
-	beat   beat
-	// beatTimer calls startBatch when the beat is due. It is nil unless it is pending.
-	beatTimer env.Timer
-	closed    bool
+	paused     env.Timer
+	batchDelay batchDelay
+	// batchDelayTimer calls startBatch when the batch delay ends. It is nil unless it is pending.
+	batchDelayTimer env.Timer
+	closed          bool
 	// jobs runs the goroutines that send batches and call the proposals' callbacks.
 	jobs   gopool.Pool
 	timers sync.WaitGroup
@@ -87,7 +87,7 @@ type proposer struct {
 func newProposer(clock env.Clock, t Timings, classifier Commands) *proposer {
 	p := &proposer{id: rand.Uint64(), clock: clock, classifier: classifier, call: t.Forward, batches: t.Batches, expedite: func() {}}
 	p.route = newRoute(0, "")
-	p.beat = newBeat(clock.Now())
+	p.batchDelay = newBatchDelay(clock.Now())
 	return p
 }
 
@@ -139,7 +139,7 @@ func (p *proposer) enqueueProposal(cmds []*wire.Command, done func([]*wire.Resul
 	}
 	for _, c := range cmds {
 		if session := p.classifier.WrittenSession(c); session != "" {
-			p.beat.noteWrite(session, g.since)
+			p.batchDelay.noteWrite(session, g.since)
 		}
 	}
 	p.startBatch()
@@ -160,7 +160,7 @@ func (p *proposer) startBatch() {
 	if p.inflight > 0 && p.route.isLocal() && p.queue.waiting < p.recent/2 && p.queue.waitingBytes < wire.EntryBytesMax {
 		return
 	}
-	if p.holdForBeat() {
+	if p.holdForBatchDelay() {
 		return
 	}
 	p.inflight++
@@ -169,23 +169,23 @@ func (p *proposer) startBatch() {
 	p.jobs.Go(func() { p.sendBatch(r) })
 }
 
-// holdForBeat reports whether the next batch must wait for the beat, and then makes sure that a timer starts it. Only
+// holdForBatchDelay reports whether the next batch must wait for the batch delay, and then makes sure that a timer starts it. Only
 // the leader waits, so that no write waits twice. The caller holds p.mu.
 //
 // A batch may start before the timer fires, such as for a command that must not wait, or for a new leader. The timer
 // is then harmless, because startBatch decides anew.
-func (p *proposer) holdForBeat() bool {
-	if !p.route.isLocal() || !p.queue.mayWaitForBeat() {
+func (p *proposer) holdForBatchDelay() bool {
+	if !p.route.isLocal() || !p.queue.mayWaitForBatchDelay() {
 		return false
 	}
-	delay := p.beat.delayEntry(p.clock.Now())
-	if delay > 0 && p.beatTimer == nil {
+	delay := p.batchDelay.delayEntry(p.clock.Now())
+	if delay > 0 && p.batchDelayTimer == nil {
 		p.timers.Add(1)
-		p.beatTimer = p.clock.AfterFunc(delay, func() {
+		p.batchDelayTimer = p.clock.AfterFunc(delay, func() {
 			defer p.timers.Done()
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.beatTimer = nil
+			p.batchDelayTimer = nil
 			p.startBatch()
 		})
 	}
@@ -234,7 +234,7 @@ func (p *proposer) gatherBatch(r *route) *batch {
 		p.bulkInFlight++
 	}
 	b.term, b.round = r.term, p.round
-	p.beat.noteEntry(b.arrivalGap(), p.clock.Now())
+	p.batchDelay.noteEntry(b.arrivalGap(), p.clock.Now())
 	p.recent = max(b.commands, p.recent-p.recent/8)
 	p.startBatch()
 	return b
@@ -265,7 +265,7 @@ func (p *proposer) sendBatch(r *route) {
 		p.expedite()
 	}
 	p.mu.Lock()
-	p.beat.noteEntryEnd(p.clock.Now())
+	p.batchDelay.noteEntryEnd(p.clock.Now())
 	answered, failed, verdict := p.finishBatch(r, b, results, err)
 	var left []*proposal
 	if p.closed {
@@ -426,9 +426,9 @@ func (p *proposer) stop() {
 		p.timers.Done()
 		p.paused = nil
 	}
-	if p.beatTimer != nil && p.beatTimer.Stop() {
+	if p.batchDelayTimer != nil && p.batchDelayTimer.Stop() {
 		p.timers.Done()
-		p.beatTimer = nil
+		p.batchDelayTimer = nil
 	}
 	told := p.queue.takeAll()
 	p.mu.Unlock()

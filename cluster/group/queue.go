@@ -199,9 +199,9 @@ func (q *queue) hasBatch(mayBeBulk bool) bool {
 	return len(q.light) > 0 || mayBeBulk && len(q.bulk) > 0
 }
 
-// mayWaitForBeat reports whether the waiting commands are few and small, and are all writes of sessions.
-func (q *queue) mayWaitForBeat() bool {
-	if q.waiting >= beatCommandsMax || len(q.bulk) > 0 {
+// mayWaitForBatchDelay reports whether the waiting commands are few and small, and are all writes of sessions.
+func (q *queue) mayWaitForBatchDelay() bool {
+	if q.waiting >= batchDelayCommandsMax || len(q.bulk) > 0 {
 		return false
 	}
 	for _, u := range q.light {

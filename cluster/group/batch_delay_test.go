@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// fastLog is a leader's proposer whose log is much faster than the beat, unless a test changes commitTime.
+// fastLog is a leader's proposer whose log is much faster than the batch delay, unless a test changes commitTime.
 type fastLog struct {
 	*proposer
 	commitTime        time.Duration // of a batch
@@ -58,8 +58,8 @@ func (l *fastLog) commit(t *testing.T, cmds []*wire.Command) {
 	if took > 2*l.commitTime {
 		l.delayed.Add(1)
 	}
-	if took > beatInterval+2*l.commitTime {
-		t.Errorf("a proposal has waited for more than one beat: %s", took)
+	if took > batchDelayInterval+2*l.commitTime {
+		t.Errorf("a proposal has waited for more than one batch delay: %s", took)
 	}
 }
 
@@ -67,14 +67,14 @@ func (l *fastLog) commit(t *testing.T, cmds []*wire.Command) {
 func (l *fastLog) writeAtRate(t *testing.T, count, sessions int) {
 	for i := range count {
 		l.callers.Go(func() { l.commit(t, writeTo(i%sessions)) })
-		time.Sleep(time.Millisecond + time.Microsecond) // so that no write coincides with a beat
+		time.Sleep(time.Millisecond + time.Microsecond) // so that no write coincides with the end of a delay
 	}
 	l.callers.Wait()
 }
 
-// holdWrite turns the beat on, and proposes a write that then waits for it. The channel gets the write's outcome.
+// holdWrite turns the batch delay on, and proposes a write that then waits for it. The channel gets the write's outcome.
 func (l *fastLog) holdWrite(t *testing.T, forwardedTo uint64) <-chan error {
-	for session := range beatSessionsMin {
+	for session := range batchDelaySessionsMin {
 		l.commit(t, writeTo(session))
 	}
 	l.entries.Store(0)
@@ -93,28 +93,28 @@ func (l *fastLog) expectBatches(t *testing.T, entries, forwards int64) {
 	}
 }
 
-func TestBeatSavesEntries(t *testing.T) {
+func TestBatchDelaySavesEntries(t *testing.T) {
 	withFastLog(t, "many sessions", func(t *testing.T, l *fastLog) {
 		l.writeAtRate(t, 1000, 64)
 		if got := l.entries.Load(); got > 510 {
 			t.Errorf("1,000 writes in a second took %d entries", got)
 		}
 
-		// The beat ends with the load.
-		time.Sleep(2 * beatWindow)
+		// The batch delay ends with the load.
+		time.Sleep(2 * batchDelayWindow)
 		l.entries.Store(0)
 		l.writeAtRate(t, 100, 1)
 		l.expectBatches(t, 100, 0)
 	})
-	withFastLog(t, "entries that take longer than the beat", func(t *testing.T, l *fastLog) {
+	withFastLog(t, "entries that take longer than the batch delay", func(t *testing.T, l *fastLog) {
 		l.commitTime = 3 * time.Millisecond
 		l.writeAtRate(t, 1000, 64)
 		if got := l.entries.Load(); got > 210 {
-			t.Errorf("1,000 writes in a second took %d entries, and would take 333 without the beat", got)
+			t.Errorf("1,000 writes in a second took %d entries, and would take 333 without the batch delay", got)
 		}
 	})
 	withFastLog(t, "few sessions", func(t *testing.T, l *fastLog) {
-		l.writeAtRate(t, 300, beatSessionsMin-1)
+		l.writeAtRate(t, 300, batchDelaySessionsMin-1)
 		l.expectBatches(t, 300, 0)
 	})
 	withFastLog(t, "follower", func(t *testing.T, l *fastLog) {
@@ -124,16 +124,16 @@ func TestBeatSavesEntries(t *testing.T) {
 	})
 }
 
-func TestBeatSparesCallersWhoWait(t *testing.T) {
-	const rounds = 300 // of up to two batches each, which together take less than beatRest
+func TestBatchDelaySparesCallersWhoWait(t *testing.T) {
+	const rounds = 300 // of up to two batches each, which together take less than batchDelayRest
 	for _, c := range []struct {
 		callers, sessionsEach int
 		delayedMax            int64
 	}{
 		{1, 1, 0},
 		{4, 1, 0},
-		{1, 64, beatFutileMax},
-		{4, 64, 4 * beatFutileMax},
+		{1, 64, batchDelayFutileMax},
+		{4, 64, 4 * batchDelayFutileMax},
 	} {
 		withFastLog(t, fmt.Sprintf("%d callers with %d sessions each", c.callers, c.sessionsEach), func(t *testing.T, l *fastLog) {
 			for round := range rounds {
@@ -144,27 +144,27 @@ func TestBeatSparesCallersWhoWait(t *testing.T) {
 				l.callers.Wait()
 			}
 			if got := l.delayed.Load(); got > c.delayedMax {
-				t.Errorf("%d writes have waited for the beat, want at most %d", got, c.delayedMax)
+				t.Errorf("%d writes have waited for the batch delay, want at most %d", got, c.delayedMax)
 			}
 		})
 	}
 }
 
-func TestWhatEndsTheWaitForTheBeat(t *testing.T) {
+func TestWhatEndsTheWaitForTheBatchDelay(t *testing.T) {
 	for name, cmds := range map[string][]*wire.Command{
 		"a fence":               {{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{}}}},
 		"a pivot":               {{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{}}}},
 		"a barrier":             {(&toy{}).Noop()},
 		"a write with a cancel": append(writeTo(1), &wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{}}}),
 		"a large write":         writes("large", 1, 2*lightBytesMax, false),
-		"enough writes":         writes("busy", beatCommandsMax-1, 1, false),
+		"enough writes":         writes("busy", batchDelayCommandsMax-1, 1, false),
 	} {
 		withFastLog(t, name, func(t *testing.T, l *fastLog) {
 			l.holdWrite(t, 0)
 			l.delayed.Store(0)
 			l.commit(t, cmds)
 			if l.delayed.Load() > 0 {
-				t.Error("it has waited for the beat")
+				t.Error("it has waited for the batch delay")
 			}
 		})
 	}
@@ -175,7 +175,7 @@ func TestWhatEndsTheWaitForTheBeat(t *testing.T) {
 		if err := <-outcome; err != nil {
 			t.Error(err)
 		}
-		time.Sleep(2 * beatInterval)
+		time.Sleep(2 * batchDelayInterval)
 		l.expectBatches(t, 0, 1)
 	})
 	withFastLog(t, "a new term, for a follower's write", func(t *testing.T, l *fastLog) {
@@ -184,7 +184,7 @@ func TestWhatEndsTheWaitForTheBeat(t *testing.T) {
 		if err := <-outcome; wire.CodeOf(err) != wire.Code_NOT_LEADER {
 			t.Errorf("the write ends with %v", err)
 		}
-		time.Sleep(2 * beatInterval)
+		time.Sleep(2 * batchDelayInterval)
 		l.expectBatches(t, 0, 0)
 	})
 	withFastLog(t, "Close", func(t *testing.T, l *fastLog) {
@@ -194,7 +194,7 @@ func TestWhatEndsTheWaitForTheBeat(t *testing.T) {
 		if err := <-outcome; wire.CodeOf(err) != wire.Code_SHUTTING_DOWN {
 			t.Errorf("the write ends with %v", err)
 		}
-		time.Sleep(2 * beatInterval)
+		time.Sleep(2 * batchDelayInterval)
 		l.expectBatches(t, 0, 0)
 	})
 }
