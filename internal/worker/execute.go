@@ -47,7 +47,7 @@ type batch struct {
 	interrupted bool
 	current     atomic.Pointer[handlerRun] // nil unless a handler is running
 	spans       requestSpans
-	overtime    overtime
+	cutoff      batchCutoff
 }
 
 // takeNextBatch collects the requests that run next, or returns nil if there are none. A pending creation or
@@ -119,7 +119,7 @@ func (b *batch) bindState() bool {
 		c.close()
 		b.settle(nil, errReplicaLags)
 	default:
-		if b.act.allKeys != nil && len(b.reqs) > 1 { // the activation may advance during a handler; see overtime.go
+		if b.act.allKeys != nil && len(b.reqs) > 1 { // the activation may advance during a handler; see early_commit.go
 			c.Ordered = b.act.allKeys.snapshot()
 		}
 		b.state = b.act.versionWith(c)
@@ -134,7 +134,7 @@ func (b *batch) bindState() bool {
 func (b *batch) runHandlers() {
 	b.over = handler.NewOverlay(b.s.w.app, &b.state, b.act.label)
 	for _, r := range b.reqs {
-		if b.bytes >= batchBytesMax || b.listBytes > listReplyBytes || len(b.cmds) > 0 && b.overtime.hasBegun.Load() {
+		if b.bytes >= batchBytesMax || b.listBytes > listReplyBytes || len(b.cmds) > 0 && b.cutoff.isReached.Load() {
 			return
 		}
 		if r.cancel {
@@ -191,7 +191,7 @@ func (s *session) commitBatch(b *batch) {
 	b.propose(func(res []*wire.Result, err error) {
 		s.enter(actorWorking)
 		b.settle(res, err)
-		if b.overtime.hasBegun.Load() {
+		if b.cutoff.isReached.Load() {
 			s.answerListsEarly(nil)
 		}
 		s.settleRoom()

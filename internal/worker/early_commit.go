@@ -9,17 +9,17 @@ import (
 )
 
 // The requests of a batch share a commit, so each reply waits for the handlers behind it. That must not take long. After
-// batchTime a batch is in overtime: it begins no further handler, and the session's other callers get their turn. If a
+// batchTime a batch commits early: it begins no further handler, and the session's other callers get their turn. If a
 // handler is still running then, the Writes before it commit without it.
 
 // batchTime is how long a batch may run handlers before it stops to commit what it has. It is long compared with a
 // commit, so batches of fast handlers are not split.
 const batchTime = 25 * time.Millisecond
 
-// overtime tracks whether a batch's handlers have run for longer than batchTime. From then on the batch starts no
+// batchCutoff tracks whether a batch's handlers have run for longer than batchTime. From then on the batch starts no
 // further handler, and its finished Writes are committed early.
-type overtime struct {
-	hasBegun atomic.Bool
+type batchCutoff struct {
+	isReached atomic.Bool
 	// The session's mutex guards the other fields.
 	timer env.Timer // fires after batchTime; nil if the batch has only one request
 	early *earlyCommit
@@ -44,18 +44,18 @@ type batchPrefix struct {
 // held.
 func (b *batch) startClock() {
 	if len(b.reqs) > 1 {
-		b.overtime.timer = b.s.w.cfg.Clock.AfterFunc(batchTime, b.beginOvertime)
+		b.cutoff.timer = b.s.w.cfg.Clock.AfterFunc(batchTime, b.beginEarlyCommit)
 	}
 }
 
-// beginOvertime runs when a batch has taken batchTime, concurrently with the batch's handlers. It keeps further
-// handlers from starting, and commits the Writes that precede the running handler. It sets hasBegun before it looks for
+// beginEarlyCommit runs when a batch has taken batchTime, concurrently with the batch's handlers. It keeps further
+// handlers from starting, and commits the Writes that precede the running handler. It sets isReached before it looks for
 // that handler, so that no other handler starts after the one that it finds.
-func (b *batch) beginOvertime() {
+func (b *batch) beginEarlyCommit() {
 	s := b.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	b.overtime.hasBegun.Store(true)
+	b.cutoff.isReached.Store(true)
 	switch run := b.current.Load(); {
 	case s.running != b || s.act != b.act:
 	case run == nil: // the actor may be reading the activation for a last handler
@@ -75,7 +75,7 @@ func (b *batch) commitEarly(run *handlerRun) {
 	}
 	head := &batch{s: s, act: b.act, reqs: b.reqs[:n], cmds: run.before.cmds[:n:n], spans: run.before.spans}
 	early := &earlyCommit{requests: n, done: make(chan struct{})}
-	b.overtime.early = early
+	b.cutoff.early = early
 	head.propose(func(res []*wire.Result, err error) {
 		early.tookEffect = head.settle(res, err)
 		s.answerListsEarly(run.req)
@@ -87,8 +87,8 @@ func (b *batch) commitEarly(run *handlerRun) {
 // waits for their results and removes them from the batch. If one of them had no effect, it also discards the last
 // handler's Write, and that handler runs again. s.mu is held, except during the wait.
 func (b *batch) stopClock() {
-	s, early := b.s, b.overtime.early
-	if t := b.overtime.timer; t != nil {
+	s, early := b.s, b.cutoff.early
+	if t := b.cutoff.timer; t != nil {
 		t.Stop()
 	}
 	if early == nil {

@@ -15,8 +15,8 @@ func (w *world) finishHandler() {
 	synctest.Wait()
 }
 
-// beginOvertime waits until a handler of "block" runs, and lets its batch's time pass.
-func (w *world) beginOvertime() {
+// beginEarlyCommit waits until a handler of "block" runs, and lets its batch's time pass.
+func (w *world) beginEarlyCommit() {
 	<-w.running
 	w.clock.advance(batchTime)
 	synctest.Wait()
@@ -47,7 +47,7 @@ func TestReplyDoesNotWaitForLaterHandlers(t *testing.T) {
 		fast, slow, last := c.write("incr", "n"), c.write("block", "slow"), c.write("incr", "n")
 		synctest.Wait()
 		w.finishHandler()
-		w.beginOvertime()
+		w.beginEarlyCommit()
 		c.ok(fast, "1")
 		w.finishHandler()
 		c.ok(slow, "slow")
@@ -59,7 +59,7 @@ func TestReplyDoesNotWaitForLaterHandlers(t *testing.T) {
 		done := w.sendAfterOpen(req)
 		<-w.running
 		w.finishHandler()
-		w.beginOvertime()
+		w.beginEarlyCommit()
 		resp := <-done
 		wantOutcomes(t, resp, wire.Code_OK, "1")
 		if resp.GetDropped() != 3 {
@@ -97,7 +97,7 @@ func TestEarlyCommitIsRefused(t *testing.T) {
 				Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation()}},
 			},
 		)
-		w.beginOvertime()
+		w.beginEarlyCommit()
 		wantOutcomes(t, <-refused, wire.Code_CLIENT_GONE)
 		close(w.block)
 		wantOutcomes(t, <-done, wire.Code_OK, "")
@@ -120,7 +120,7 @@ func TestCallersTakeTurns(t *testing.T) {
 			w.finishHandler()
 			other := w.newClient("s", hog.secret)
 			other.attach("a", true)
-			w.beginOvertime()
+			w.beginEarlyCommit()
 			w.finishHandler()
 			other.attached()
 			other.write("put", "client=1")
@@ -130,7 +130,7 @@ func TestCallersTakeTurns(t *testing.T) {
 				if handlers == 2 {
 					t.Fatal("the other callers still wait after two slow handlers")
 				}
-				w.beginOvertime()
+				w.beginEarlyCommit()
 				w.finishHandler()
 			}
 		}))
