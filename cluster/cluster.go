@@ -200,7 +200,7 @@ func (c *Cluster) groupConfig() group.Config {
 		Timings:          cfg.Timings,
 		LogLimits:        cfg.log,
 		DiskSpace:        cfg.DiskSpace,
-		Screen:           diskspace.NewRation(c.fsm.View, cfg.Clock).Screen,
+		Screen:           diskspace.NewThrottle(c.fsm.View, cfg.Clock).Screen,
 		ConfirmedReads:   cfg.ConfirmedReads,
 		TargetVoters:     cfg.TargetVoters,
 		TargetFixed:      cfg.targetGiven,

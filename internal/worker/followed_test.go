@@ -206,19 +206,19 @@ func TestFollowedQueryWaitsInAnOverload(t *testing.T) {
 	})
 }
 
-// rationedLink allows one run of a followed query for each element of rations.
-type rationedLink struct {
+// throttledLink allows one run of a followed query for each element of permits.
+type throttledLink struct {
 	*fakeLink
-	rations chan struct{}
+	permits chan struct{}
 	charged atomic.Int64
 }
 
-func (l *rationedLink) ChargeWrites(int)    {}
-func (l *rationedLink) ChargeRun(bytes int) { l.charged.Add(int64(bytes)) }
+func (l *throttledLink) ChargeWrites(int)    {}
+func (l *throttledLink) ChargeRun(bytes int) { l.charged.Add(int64(bytes)) }
 
-func (l *rationedLink) AwaitRun(ctx context.Context) error {
+func (l *throttledLink) AwaitRun(ctx context.Context) error {
 	select {
-	case <-l.rations:
+	case <-l.permits:
 	case <-ctx.Done():
 	}
 	return ctx.Err()
@@ -227,7 +227,7 @@ func (l *rationedLink) AwaitRun(ctx context.Context) error {
 func TestFollowedQueryWaitsForItsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFollowWorld(t)
-		link := &rationedLink{fakeLink: w.listener.link, rations: make(chan struct{})}
+		link := &throttledLink{fakeLink: w.listener.link, permits: make(chan struct{})}
 		s := w.workers["a"].findSession("s")
 		synctest.Wait() // the stream's goroutine has read the former link
 		s.mu.Lock()
@@ -235,7 +235,7 @@ func TestFollowedQueryWaitsForItsRate(t *testing.T) {
 		s.mu.Unlock()
 		w.listener.follow(1, "count")
 		w.listener.wantNoFrame()
-		link.rations <- struct{}{}
+		link.permits <- struct{}{}
 		w.listener.wantFollowed(1, "0")
 		if n := link.charged.Load(); n != int64(len("k")+len("0")) {
 			t.Errorf("the run has cost %d bytes", n)

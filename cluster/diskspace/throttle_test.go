@@ -9,8 +9,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// TestRationBoundsSmallWrites: many small writes together get no more than the ration of a second.
-func TestRationBoundsSmallWrites(t *testing.T) {
+// TestThrottleBoundsSmallWrites: many small writes together get no more than the throttle allows in a second.
+func TestThrottleBoundsSmallWrites(t *testing.T) {
 	s := store.New()
 	s.SetVoters(1, []string{"w"})
 	res, _ := s.Apply(2, &wire.Entry{Commands: []*wire.Command{
@@ -24,14 +24,14 @@ func TestRationBoundsSmallWrites(t *testing.T) {
 	for i := range cmds {
 		cmds[i] = write
 	}
-	NewRation(func(fn func(*store.Reader)) { fn(s.Reader) }, frozenClock{}).Screen(cmds)
+	NewThrottle(func(fn func(*store.Reader)) { fn(s.Reader) }, frozenClock{}).Screen(cmds)
 	passed := 0
 	for _, c := range cmds {
 		if c == write {
 			passed++
 		}
 	}
-	if want := rationBytesPerSecond / store.StoredBytes(write); passed != want {
+	if want := throttleBytesPerSecond / store.StoredBytes(write); passed != want {
 		t.Errorf("%d writes have passed, want %d", passed, want)
 	}
 }
