@@ -44,7 +44,7 @@ func (l *lastResults) record(cmds []*wire.Command, res []*wire.Result) {
 // lease (F2). Only the actor calls it, so no command of the session is in flight. s.mu is held.
 func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Result) {
 	w := s.w
-	if s.queues[att.name] != nil || s.act != nil && s.act.epoch != c.GetEpoch() || !w.absentees.areAwaited(c.GetEpoch()) {
+	if s.queues[att.name] != nil || s.act != nil && s.act.epoch != c.GetEpoch() || !w.disconnected.areAwaited(c.GetEpoch()) {
 		return nil
 	}
 	var number uint64
@@ -56,7 +56,7 @@ func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Re
 	if res == nil {
 		return nil
 	}
-	w.absentees.noteReturn()
+	w.disconnected.noteReturn()
 	if !w.hasLease(c.GetOwner().GetIncarnation()) {
 		return nil
 	}
@@ -77,10 +77,10 @@ func (s *session) inheritance(self *wire.Owner) (in state.Inheritance) {
 	return in
 }
 
-// detachAbsenteesFor queues the Detach of clients that have not reconnected after a failover or an outage, ahead of a new
+// detachDisconnectedFor queues the Detach of clients that have not reconnected after a failover or an outage, ahead of a new
 // client's Attach. The log cannot tell absent clients from connected ones. So it might otherwise refuse the new client,
 // or evict a connected one. s.mu is held.
-func (s *session) detachAbsenteesFor(att *attachment) {
+func (s *session) detachDisconnectedFor(att *attachment) {
 	s.detachAwaitedIfFull()
 	if len(s.absentOf(s.inheritance(s.w.selfAsOwner()))) > 0 {
 		o := detachAbsentOp()

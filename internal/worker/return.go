@@ -7,7 +7,7 @@ import (
 // A stream that ends during a stall, or soon after it, has probably ended because of the stall. Its client has not left.
 // A Detach and a new Attach would cost two commands while the log is behind, and the TTL would run in between. So the
 // client stays attached, in the log and in the activation, like a client whose lost connection has not been noticed yet.
-// When it returns, its new stream takes over the attachment. If it does not, absentees detaches it. See F4 in DESIGN.md.
+// When it returns, its new stream takes over the attachment. If it does not, disconnectedClients detaches it. See F4 in DESIGN.md.
 
 // isAfterDelay reports whether results from the log are overdue, or were overdue or the process was paused within the
 // time aftermath. A stream that ends now has then probably ended for that reason, and not because its client left.
@@ -24,7 +24,7 @@ func (s *session) keepAttachment(att *attachment) bool {
 		return false
 	}
 	att.awaited = true
-	s.w.absentees.expectClient(s.id, att)
+	s.w.disconnected.expectClient(s.id, att)
 	return true
 }
 
@@ -45,7 +45,7 @@ func (s *session) takeOverAttachment(att *attachment, f *wire.AttachReq, loc *wi
 		return false
 	}
 	if former.awaited {
-		s.w.absentees.noteReturn()
+		s.w.disconnected.noteReturn()
 	}
 	att.setNumber(former.epoch, former.number)
 	return true

@@ -107,7 +107,7 @@ func TestIdleClientsLeaveACutOffWorkerAndReturnWithoutCommand(t *testing.T) {
 		if w.workers["a"].KeepsIdleClients() {
 			t.Error("event streams would stay")
 		}
-		w.clock.run(2 * absenteesWaitMax)
+		w.clock.run(2 * disconnectedWaitMax)
 		end()
 		before := w.entries()
 		w.clock.run(migrate.ReconnectMin - time.Second)

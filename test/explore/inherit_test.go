@@ -99,8 +99,8 @@ func agree(activation, r *row) bool {
 	return true
 }
 
-// absentees ends the time in which the clients of an inherited session may return.
-func (x *stepper) absentees(i uint8) {
+// detachDisconnected ends the time in which the clients of an inherited session may return.
+func (x *stepper) detachDisconnected(i uint8) {
 	w, n := x.w, &x.s.n[i]
 	r := w.b.rows.at(uint32(w.b.facts(n.view).row))
 	inherited := isInherited(r.num[0]) || isInherited(r.num[1])

@@ -110,7 +110,7 @@ func (w *world) Steps(s *state, out []step) []step {
 		x.node(i)
 		if s.n[i].up == 1 {
 			x.moveSteps(i)
-			x.absentees(i)
+			x.detachDisconnected(i)
 			for c := range w.clients {
 				x.client(i, c)
 			}

@@ -12,26 +12,26 @@ import (
 )
 
 const (
-	// absenteesPage is the number of sessions whose absent clients are detached in one go. absenteesPause is the pause
+	// disconnectedPage is the number of sessions whose disconnected clients are detached in one go. disconnectedPause is the pause
 	// before the next such group, which keeps the Detach commands from flooding the log.
-	absenteesPage  = 256
-	absenteesPause = 50 * time.Millisecond
-	// absenteesPoll is how often the worker checks whether it has waited long enough for absent clients to reconnect.
-	absenteesPoll = time.Second
+	disconnectedPage  = 256
+	disconnectedPause = 50 * time.Millisecond
+	// disconnectedPoll is how often the worker checks whether it has waited long enough for disconnected clients to reconnect.
+	disconnectedPoll = time.Second
 	// returnsOverAfter is how long no absent client must have reconnected before the worker assumes that no more will.
 	// It equals a client's longest pause between two attempts to connect.
 	returnsOverAfter = 5 * time.Second
-	// absenteesWaitMax is the longest wait for absent clients, however often the wait is extended. Time in which the
+	// disconnectedWaitMax is the longest wait for disconnected clients, however often the wait is extended. Time in which the
 	// log does not answer, or the process is paused, does not count.
-	absenteesWaitMax = 10 * time.Minute
+	disconnectedWaitMax = 10 * time.Minute
 )
 
-// absentees waits for clients that are attached in the log but have no stream, and detaches those that do not reconnect
+// disconnectedClients waits for clients that are attached in the log but have no stream, and detaches those that do not reconnect
 // in time (F3). There are two kinds: the clients of sessions that this worker got in a failover (failover.go), and clients
 // whose stream ended while the log did not answer (return.go).
-type absentees struct {
+type disconnectedClients struct {
 	w *Worker
-	// givenUp is the highest epoch for which the wait is over. The absent clients of sessions that were inherited in
+	// givenUp is the highest epoch for which the wait is over. The disconnected clients of sessions that were inherited in
 	// this epoch or earlier are no longer expected.
 	givenUp atomic.Uint64
 	// returningUntil is the time on the worker's clock until which more clients are expected. Each absent client that
@@ -49,108 +49,108 @@ type absentees struct {
 type sessionClient struct{ session, client string }
 
 // areAwaited reports whether the worker still waits for the clients of a session that it inherited in the given epoch.
-func (a *absentees) areAwaited(epoch uint64) bool { return epoch > a.givenUp.Load() }
+func (d *disconnectedClients) areAwaited(epoch uint64) bool { return epoch > d.givenUp.Load() }
 
 // expect schedules a wait for the clients of the sessions that this worker has got in a failover. Clients that have not
 // reconnected after the wait are detached. expect does not block.
-func (a *absentees) expect() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.inherited = true
-	a.startWaiting()
+func (d *disconnectedClients) expect() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.inherited = true
+	d.startWaiting()
 }
 
 // expectClient schedules a wait for one client whose stream has ended. The client is detached if it has not reconnected
 // after the wait. expectClient does not block.
-func (a *absentees) expectClient(session string, att *attachment) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.ended == nil {
-		a.ended = map[sessionClient]*attachment{}
+func (d *disconnectedClients) expectClient(session string, att *attachment) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.ended == nil {
+		d.ended = map[sessionClient]*attachment{}
 	}
-	a.ended[sessionClient{session, att.name}] = att
-	a.startWaiting()
+	d.ended[sessionClient{session, att.name}] = att
+	d.startWaiting()
 }
 
-// startWaiting starts the goroutine that waits for absent clients and then detaches them, unless it is running. a.mu is
+// startWaiting starts the goroutine that waits for disconnected clients and then detaches them, unless it is running. d.mu is
 // held.
-func (a *absentees) startWaiting() {
-	if !a.waiting {
-		a.waiting = true
-		a.w.spawn(a.await)
+func (d *disconnectedClients) startWaiting() {
+	if !d.waiting {
+		d.waiting = true
+		d.w.spawn(d.await)
 	}
 }
 
 // noteReturn records that an absent client has reconnected. That extends the wait, because more clients may follow.
-func (a *absentees) noteReturn() {
-	a.returningUntil.Store(int64(a.w.cfg.Clock.Now() + returnsOverAfter))
+func (d *disconnectedClients) noteReturn() {
+	d.returningUntil.Store(int64(d.w.cfg.Clock.Now() + returnsOverAfter))
 }
 
-func (a *absentees) await() {
+func (d *disconnectedClients) await() {
 	for {
-		inherited, ended := a.beginWait()
+		inherited, ended := d.beginWait()
 		if !inherited && ended == nil {
 			return
 		}
 		var epoch uint64
 		var wait time.Duration
-		a.w.cfg.View(func(st *store.Reader) {
+		d.w.cfg.View(func(st *store.Reader) {
 			counts := st.Counts()
 			epoch, wait = st.Epochs(), migrate.ReconnectTime(counts.Sessions-counts.Asleep, migrate.Candidates(st.Workers()))
 		})
-		if a.awaitReturns(wait) != nil {
+		if d.awaitReturns(wait) != nil {
 			return
 		}
-		a.detachEnded(ended)
+		d.detachEnded(ended)
 		if inherited {
-			a.givenUp.Store(epoch)
-			a.detachAll()
+			d.givenUp.Store(epoch)
+			d.detachAll()
 		}
 	}
 }
 
 // beginWait takes the work that has piled up for the next wait: whether sessions were inherited, and which streams have
 // ended. If there is none, it records that the waiting goroutine ends, and the caller must return.
-func (a *absentees) beginWait() (inherited bool, ended map[sessionClient]*attachment) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	inherited, ended = a.inherited, a.ended
-	a.inherited, a.ended = false, nil
-	a.waiting = inherited || ended != nil
+func (d *disconnectedClients) beginWait() (inherited bool, ended map[sessionClient]*attachment) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	inherited, ended = d.inherited, d.ended
+	d.inherited, d.ended = false, nil
+	d.waiting = inherited || ended != nil
 	return inherited, ended
 }
 
-// awaitReturns blocks until absent clients have had a fair chance to reconnect: the worker has run for the given period
-// without a delay of the log or a pause of the process, and no client has reconnected lately. absenteesWaitMax bounds
+// awaitReturns blocks until disconnected clients have had a fair chance to reconnect: the worker has run for the given period
+// without a delay of the log or a pause of the process, and no client has reconnected lately. disconnectedWaitMax bounds
 // the wait. It fails if the worker is closed.
-func (a *absentees) awaitReturns(period time.Duration) error {
-	w := a.w
+func (d *disconnectedClients) awaitReturns(period time.Duration) error {
+	w := d.w
 	began := w.cfg.Clock.Now()
-	for undelayed := time.Duration(0); undelayed < absenteesWaitMax; {
-		if err := env.Sleep(w.ctx, w.cfg.Clock, absenteesPoll); err != nil {
+	for undelayed := time.Duration(0); undelayed < disconnectedWaitMax; {
+		if err := env.Sleep(w.ctx, w.cfg.Clock, disconnectedPoll); err != nil {
 			return err
 		}
 		now := w.cfg.Clock.Now()
-		if now-began >= period && !w.progress.wasDelayedWithin(now, period) && int64(now) >= a.returningUntil.Load() {
+		if now-began >= period && !w.progress.wasDelayedWithin(now, period) && int64(now) >= d.returningUntil.Load() {
 			break
 		}
-		if !w.progress.wasDelayedWithin(now, absenteesPoll) {
-			undelayed += absenteesPoll
+		if !w.progress.wasDelayedWithin(now, disconnectedPoll) {
+			undelayed += disconnectedPoll
 		}
 	}
 	return nil
 }
 
 // detachEnded detaches the clients of the given ended streams, except those that have reconnected.
-func (a *absentees) detachEnded(ended map[sessionClient]*attachment) {
-	w, clients := a.w, 0
+func (d *disconnectedClients) detachEnded(ended map[sessionClient]*attachment) {
+	w, clients := d.w, 0
 	for key, att := range ended {
 		s := w.findSession(key.session)
 		if s == nil || !s.detachUnlessReturned(att) {
 			continue
 		}
 		clients++
-		if clients%absenteesPage == 0 && env.Sleep(w.ctx, w.cfg.Clock, absenteesPause) != nil {
+		if clients%disconnectedPage == 0 && env.Sleep(w.ctx, w.cfg.Clock, disconnectedPause) != nil {
 			return
 		}
 	}
@@ -173,20 +173,20 @@ func (s *session) detachUnlessReturned(att *attachment) bool {
 
 // detachAll goes through the sessions that this worker got in failovers. In each session whose wait is over, it
 // detaches the clients that have not reconnected.
-func (a *absentees) detachAll() {
-	w, self := a.w, a.w.selfAsOwner()
+func (d *disconnectedClients) detachAll() {
+	w, self := d.w, d.w.selfAsOwner()
 	sessions := 0
 	defer func() {
 		if sessions > 0 {
 			w.cfg.Logger.Info("clients have not returned after a failover, and are detached", "sessions", sessions)
 		}
 	}()
-	for page := (store.Page{Limit: absenteesPage}); ; {
+	for page := (store.Page{Limit: disconnectedPage}); ; {
 		var inherited []state.Inheritance
 		w.cfg.View(func(st *store.Reader) { inherited, page.After = st.Inheritances(self, page) })
 		before := sessions
 		for _, in := range inherited {
-			if a.areAwaited(in.Epoch) {
+			if d.areAwaited(in.Epoch) {
 				continue
 			}
 			w.withSession(in.Session, func(s *session) {
@@ -196,7 +196,7 @@ func (a *absentees) detachAll() {
 				}
 			})
 		}
-		if page.After == "" || sessions > before && env.Sleep(w.ctx, w.cfg.Clock, absenteesPause) != nil {
+		if page.After == "" || sessions > before && env.Sleep(w.ctx, w.cfg.Clock, disconnectedPause) != nil {
 			return
 		}
 	}
