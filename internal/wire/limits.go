@@ -53,7 +53,7 @@ const (
 	// detached client that attached longest ago loses its window, and its next
 	// request fails with CLIENT_GONE.
 	ClientWindowsMax = 64
-	// OutboxMax and OutboxBytesMax bound the unreceived durable pushes.
+	// OutboxMax and OutboxBytesMax bound the unreceived pushes.
 	OutboxMax      = 256
 	OutboxBytesMax = 1 << 20
 	// AlarmsMax bounds the timers of a session. Their bytes count towards StateBytesMax.

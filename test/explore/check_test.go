@@ -14,7 +14,7 @@ var badWords = [...]string{
 	badRead:        "P4: a query's answer is older than what was known when it was asked",
 	badWrite:       "P3: a write's answer is not of its own",
 	badUncommitted: "P2: an answer reveals what is not committed",
-	badPush:        "P5: a durable push was dropped before its client had it",
+	badPush:        "P5: a push was dropped before its client had it",
 }
 
 func (w *world) Check(s *state) string {

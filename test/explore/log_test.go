@@ -101,7 +101,7 @@ type row struct {
 	value             uint8 // of the session's state: a counter
 	alarm             pos   // that set the session's alarm, 0: there is none
 	rang              uint8 // how often its handler has taken effect
-	pushLow           uint8 // the oldest durable push that is kept
+	pushLow           uint8 // the oldest push that is kept
 	last, num         [clientsMax]uint8
 	reply             [clientsMax]uint8 // the cached reply to last
 	high              uint8

@@ -22,7 +22,7 @@ const (
 	KindPut   = "put"   // sets the register to Value, which rises with each put
 	KindCount = "count" // reads the counter
 	KindGet   = "get"   // reads the register
-	KindPush  = "push"  // requests a durable push that carries Value
+	KindPush  = "push"  // requests a push that carries Value
 )
 
 const (

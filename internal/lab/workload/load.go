@@ -187,7 +187,7 @@ func (l *Load) runIncrLoop(ctx context.Context, ls *loadSession, rng *rand.Rand)
 	}
 }
 
-// push requests a durable push with a unique value.
+// push requests a push with a unique value.
 func (l *Load) push(ctx context.Context, ls *loadSession) error {
 	n := ls.pushes.Add(1)
 	return l.Ledger.RunAndRecord(ls.ID, checker.KindPush, func() (int64, baton.Reply, error) {

@@ -213,7 +213,7 @@ func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
 // the session can hold for its clients.
 func (tx *Tx) Push(payload []byte) error { return tx.push("", payload) }
 
-// PushTo sends a durable push to one recipient only: the id of a member, or of one of a member's tabs. It fails like
+// PushTo sends a push to one recipient only: the id of a member, or of one of a member's tabs. It fails like
 // Push, and with BAD_REQUEST if the recipient's id is invalid.
 func (tx *Tx) PushTo(recipient string, payload []byte) error {
 	if err := wire.CheckRecipient(recipient); err != nil {
