@@ -13,10 +13,10 @@ const (
 	FailureOfHeldTask = "held"    // a task whose code does not fit its finished steps
 )
 
-// FailureInfo describes a kept failure: work that neither its handler nor a hook of the application has
+// FailureInfo describes one item of a session's failed work: work that neither its handler nor a hook of the application has
 // applied. The session keeps it until it is retried or discarded, and does not expire meanwhile.
 //
-// A held task is listed as a failure too. It has not ended, and continues by itself once its code fits again.
+// A task that is held is in the same list. It has not ended, and continues by itself once its code fits again.
 type FailureInfo struct {
 	ID   string    `json:"id"`            // 16 hexadecimal digits
 	Kind string    `json:"kind"`          // FailureOfAlarm, FailureOfResult, FailureOfMessage or FailureOfHeldTask
@@ -32,7 +32,7 @@ type FailureInfo struct {
 	Later uint64 `json:"later,omitempty"`
 }
 
-// FailureRequest selects kept failures of a session.
+// FailureRequest selects failed work of a session.
 type FailureRequest struct {
 	ID      string `json:"id"`                // of the session
 	Failure string `json:"failure,omitempty"` // a FailureInfo.ID; empty: all
@@ -50,7 +50,7 @@ const (
 	OutcomeFailed    = "failed"    // see FailureOutcome.Error
 )
 
-// FailureOutcome is the result of retrying or discarding a kept failure.
+// FailureOutcome is the result of retrying or discarding failed work.
 type FailureOutcome struct {
 	Session string      `json:"session"`
 	Failure FailureInfo `json:"failure"`

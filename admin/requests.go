@@ -110,7 +110,7 @@ type SessionFilter struct {
 	Prefix string `json:"prefix,omitempty"` // of the ids
 	After  string `json:"after,omitempty"`  // only ids above
 	Limit  int    `json:"limit,omitempty"`  // 0: all
-	// Failures selects the sessions that have kept failures. It cannot be combined with Owner.
+	// Failures selects the sessions that have failed work. It cannot be combined with Owner.
 	Failures bool `json:"failures,omitempty"`
 }
 

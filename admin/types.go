@@ -215,7 +215,7 @@ type SessionInfo struct {
 	Migration    uint64 `json:"migration"` // 0: none
 	StateVersion uint32 `json:"state_version"`
 	StateHash    string `json:"state_hash,omitempty"`
-	KeptFailures int    `json:"kept_failures"` // see FailureInfo
+	FailedWork   int    `json:"failed_work"` // see FailureInfo
 	// Clients lists the attached client instances. Only Client.Session sets it.
 	Clients []string `json:"clients,omitempty"`
 	// ClientIdentities holds the identity of each element of Clients.

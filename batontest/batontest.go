@@ -82,7 +82,7 @@ const awaitMax = 7 * 24 * time.Hour
 // and settles. It ends the test after a week of virtual time.
 //
 // It does not wait for a task that is in a wait or a sleep; use [Cluster.Advance] for that. Nor does it wait for a task
-// that is held, or whose result is kept; see [Cluster.KeptFailures].
+// that is held, or whose result is kept; see [Cluster.FailedWork].
 func (c *Cluster) AwaitTasks(session string) {
 	c.t.Helper()
 	late := time.NewTimer(awaitMax)

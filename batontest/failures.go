@@ -8,11 +8,11 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// KeptFailures settles, and returns the number of alarms, results of tasks and returned messages that a session keeps
+// FailedWork settles, and returns the number of alarms, results of tasks and returned messages that a session keeps
 // because neither their handler nor a hook has applied them. Held tasks count too.
-func (c *Cluster) KeptFailures(session string) int { return len(c.listKept(session)) }
+func (c *Cluster) FailedWork(session string) int { return len(c.listKept(session)) }
 
-// RetryFailures retries a session's kept failures as `baton session retry` does, and settles. It returns the
+// RetryFailures retries a session's failed work as `baton session retry` does, and settles. It returns the
 // errors of the failures that are still kept. A task that stays held causes no error.
 func (c *Cluster) RetryFailures(session string) (err error) {
 	c.t.Helper()

@@ -104,7 +104,7 @@ func (r *rollback) rollForward() {
 // want checks what the handlers have done. A run that a restart has cut off counts once with its repeat.
 func (r *rollback) want(kept int, events ...string) {
 	r.t.Helper()
-	if got := r.KeptFailures("s"); got != kept {
+	if got := r.FailedWork("s"); got != kept {
 		r.t.Errorf("%d failures are kept, want %d", got, kept)
 	}
 	r.mu.Lock()

@@ -252,8 +252,8 @@ func TestDiscardedWorkflowLeavesNoJournal(t *testing.T) {
 				}
 				f.discard()
 				f.wantResults(c.results...)
-				if left := f.listJournals(); len(left) != 0 || f.KeptFailures("s") != 0 {
-					t.Errorf("the journals %q and %d failures are left", left, f.KeptFailures("s"))
+				if left := f.listJournals(); len(left) != 0 || f.FailedWork("s") != 0 {
+					t.Errorf("the journals %q and %d failures are left", left, f.FailedWork("s"))
 				}
 			})
 		})

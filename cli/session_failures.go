@@ -15,7 +15,7 @@ import (
 func newSessionRetryCmd(con *console) *cobra.Command {
 	return bindFailureCommand(con, &cobra.Command{
 		Use:   "retry [ID]",
-		Short: "Run the handlers of kept failures again, and try held tasks now",
+		Short: "Run failed work again",
 		Long: "A session keeps an alarm, a task's result or a returned message that neither its handler nor a hook has applied.\n" +
 			"This runs the handler once more, and then the failure hook. If both fail, the failure stays kept.\n\n" +
 			"A held task is tried at once. The command does not wait for that, and the task stays held unless its code fits its steps.",
@@ -26,14 +26,14 @@ func newSessionRetryCmd(con *console) *cobra.Command {
 func newSessionDiscardCmd(con *console) *cobra.Command {
 	return bindFailureCommand(con, &cobra.Command{
 		Use:   "discard [ID]",
-		Short: "Delete kept failures without running their handlers, and end held tasks",
+		Short: "Give up failed work without running it again",
 		Long: "Deletes the alarms, results of tasks and returned messages that a session keeps.\n\n" +
 			"A held task ends, and its result handler gets the error task_held. Nothing undoes its finished steps, unless that handler does.",
 		Example: "  baton session discard order:7 --failure 5f0c2a91d37b8e46",
 	}, (*admin.Client).DiscardFailures)
 }
 
-// failureCommand is a command that resolves the kept failures of one session, or of all.
+// failureCommand is a command that resolves the failed work of one session, or of all.
 type failureCommand struct {
 	clusterFlags
 	con     *console
@@ -84,7 +84,7 @@ func (c *failureCommand) run(ctx context.Context, ids []string) error {
 	case c.left > 0:
 		return fmt.Errorf("%d of %d failures are still kept", c.left, c.left+c.resolved)
 	case c.resolved == 0:
-		c.con.logf("no failure is kept")
+		c.con.logf("there is no failed work")
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (c *failureCommand) resolveAll(ctx context.Context, a *admin.Client) error 
 			case ctx.Err() != nil:
 				return err
 			default:
-				c.left += s.KeptFailures
+				c.left += s.FailedWork
 				c.con.logf("session %q: %v", s.ID, err)
 			}
 		}

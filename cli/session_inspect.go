@@ -29,7 +29,7 @@ func newSessionListCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	cmd.Flags().StringVar(&f.Owner, "owner", "", "only sessions that this node owns")
-	cmd.Flags().BoolVar(&f.Failures, "failures", false, "only sessions that keep a failure or have a held task; see baton session retry")
+	cmd.Flags().BoolVar(&f.Failures, "failures", false, "only sessions that have failed work; see baton session retry")
 	cmd.Flags().StringVar(&f.Prefix, "prefix", "", "only ids that begin with this")
 	cmd.Flags().StringVar(&f.After, "after", "", "only ids above this one: the last of a former listing")
 	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all); with --sizes, 10 by default and at most 1000")
@@ -258,14 +258,14 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 		fmt.Fprintf(w, "taken %d, sent %d, backlog %d bytes\n", s.Taken, s.Sent, s.BacklogBytes)
 	}
 	for _, f := range c.Failures {
-		fmt.Fprintf(w, "kept %s, since %s: %s %q", formatFailure(f), f.At.Format(time.RFC3339), f.Code, f.Message)
+		fmt.Fprintf(w, "%s, since %s: %s %q", formatFailure(f), f.At.Format(time.RFC3339), f.Code, f.Message)
 		if f.Later > 0 {
 			fmt.Fprintf(w, "; %d later occurrences have failed too", f.Later)
 		}
 		fmt.Fprintln(w)
 	}
 	if slices.ContainsFunc(c.Failures, func(f admin.FailureInfo) bool { return f.Kind != admin.FailureOfHeldTask }) {
-		fmt.Fprintln(w, "`baton session retry` runs kept failures again, and `baton session discard` deletes them")
+		fmt.Fprintln(w, "`baton session retry` runs failed work again, and `baton session discard` deletes it")
 	}
 	if slices.ContainsFunc(c.Failures, func(f admin.FailureInfo) bool { return f.Kind == admin.FailureOfHeldTask }) {
 		fmt.Fprintln(w, "a held task continues when you deploy code that fits its steps: "+

@@ -136,8 +136,8 @@ groups:
         expr: baton_handlers_missing > 0
         for: 2m
         annotations: { summary: "At {{ $labels.instance }} work waits for a handler that the deployed code lacks: baton status names it. Deploy code that has it." }
-      - alert: BatonKeepsFailures
-        expr: max by (job, cell) (baton_failures_kept) > 0
+      - alert: BatonHasFailedWork
+        expr: max by (job, cell) (baton_failed_work) > 0
         annotations: { summary: "{{ $value }} alarms, results or messages could not be applied, or tasks are held: see baton session list --failures, fix or roll back the code, and run baton session retry --all." }
       - alert: BatonRefusesClients
         expr: rate(baton_user_refused_total[5m]) > 0 or rate(baton_redis_refused_total[5m]) > 0

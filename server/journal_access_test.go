@@ -55,7 +55,7 @@ func TestWhoSeesStepsOfTask(t *testing.T) {
 	rig.Must(t, err)
 	rig.Eventually(t, "the hold", func() bool {
 		info, err := operator.Session(ctx, "s")
-		return err == nil && info.KeptFailures == 1
+		return err == nil && info.FailedWork == 1
 	})
 	journal := wire.Journal("checkout", "")
 

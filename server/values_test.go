@@ -75,7 +75,12 @@ func TestOlderTypeKeepsFieldsOfNewerType(t *testing.T) {
 		mux.Handle("older", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			v := older{"b"}
 			return nil, errors.Join(
-				handlers.List[older]("list").Set(tx, 1, v), handlers.Key[older]("key").Set(tx, v), handlers.Map[older]("map").Set(tx, "a", v))
+				handlers.List[older](
+					"list",
+				).Set(tx, 1, v),
+				handlers.Key[older]("key").Set(tx, v),
+				handlers.Map[older]("map").Set(tx, "a", v),
+			)
 		})
 		mux.Handle("delete", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
 			key, items := handlers.Key[older]("key"), handlers.Map[older]("map")
@@ -213,7 +218,7 @@ func TestResultThatDoesNotDecodeIsKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Advance(time.Hour)
-		if n := c.KeptFailures("s"); n != 1 {
+		if n := c.FailedWork("s"); n != 1 {
 			t.Fatalf("%d failures are kept", n)
 		}
 		isBroken.Store(false)

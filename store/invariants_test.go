@@ -124,7 +124,7 @@ func checkHeader(t fataler, s *testStore, r *wire.SessionRow) {
 		dueUS = state.DueAlwaysUS
 	}
 	sum, _ := s.Session(r.Id)
-	if h.StateBytes() != stateBytes || h.Timers() != len(r.Timers) || h.Members() != len(r.Members) || sum.KeptFailures != kept ||
+	if h.StateBytes() != stateBytes || h.Timers() != len(r.Timers) || h.Members() != len(r.Members) || sum.FailedWork != kept ||
 		sum.DueUS != dueUS {
 		t.Fatalf("session %s: its header does not describe its keys, timers and members", r.Id)
 	}

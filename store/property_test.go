@@ -709,7 +709,7 @@ func (g *generator) alarms() (list []*wire.TimerChange) {
 			State:       &wire.TimerState{Checkpoint: make([]byte, 200*g.number("state", 2))},
 		}
 		if g.rarely("kept") {
-			c.State.Kept = &wire.KeptFailure{Cause: 1}
+			c.State.Kept = &wire.FailedWork{Cause: 1}
 		}
 		if g.rarely("log time") {
 			c.DueUs = g.time + second

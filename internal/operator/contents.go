@@ -6,7 +6,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
-// listContents returns the keys, collections, alarms, tasks and kept failures of a session at the log time nowUS. nodeName
+// listContents returns the keys, collections, alarms, tasks and failed work of a session at the log time nowUS. nodeName
 // returns the name of the worker with an id. The tasks lack their steps; see addSteps.
 func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) string) *admin.SessionContents {
 	state := row.GetState()

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/backend"
 )
 
-// Failures resolves kept failures at the owners of their sessions. *backend.Caller implements it.
+// Failures resolves failed work at the owner of its session. *backend.Caller implements it.
 type Failures interface {
 	RetryFailure(ctx context.Context, session string, kept worker.Kept) (backend.Resolution, error)
 	DiscardFailure(ctx context.Context, session string, kept worker.Kept) (backend.Resolution, error)
@@ -95,7 +95,7 @@ func (o *Operator) resolveFailures(
 				out.Outcome, out.Error = admin.OutcomeFailed, err.Error()
 			}
 			o.cfg.Log.Info(
-				"an operator resolves a kept failure",
+				"an operator resolves failed work",
 				"session", req.ID,
 				"alarm", k.Timer.Label(),
 				"act", act,

@@ -108,7 +108,7 @@ func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 		Bytes:        s.Bytes,
 		Migration:    s.Migration,
 		StateVersion: s.StateVersion,
-		KeptFailures: s.KeptFailures,
+		FailedWork:   s.FailedWork,
 	}
 	if s.Valid {
 		i.Owner = o.cfg.Roster.WorkerName(s.Owner.GetWorker())

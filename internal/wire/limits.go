@@ -237,7 +237,7 @@ const TaskReportMethod = "baton.task.report"
 // TaskCallMethod is the method that a node calls with a TaskCall.
 const TaskCallMethod = "baton.task.call"
 
-// ResolveMethod is the method with which a node retries or discards a KeptFailure. Its payload is a ResolveFailure.
+// ResolveMethod is the method with which a node retries or discards FailedWork. Its payload is a ResolveFailure.
 const ResolveMethod = "baton.failure.resolve"
 
 // IsReservedMethod reports whether a method name is reserved for Baton. Applications can

@@ -5596,7 +5596,7 @@ type TimerState struct {
 	// cause is a random number from which the idempotency keys of the timer's handlers derive. Retries
 	// keep it. Each occurrence of a recurring alarm has its own.
 	Cause  uint64        `protobuf:"varint,5,opt,name=cause,proto3" json:"cause,omitempty"`
-	Kept   *KeptFailure  `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
+	Kept   *FailedWork   `protobuf:"bytes,6,opt,name=kept,proto3" json:"kept,omitempty"`
 	Stream *StreamRecord `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The remaining fields belong to tasks.
 	Attempts          uint32      `protobuf:"varint,11,opt,name=attempts,proto3" json:"attempts,omitempty"` // attempts that have begun since the last step or wait
@@ -5673,7 +5673,7 @@ func (x *TimerState) GetCause() uint64 {
 	return 0
 }
 
-func (x *TimerState) GetKept() *KeptFailure {
+func (x *TimerState) GetKept() *FailedWork {
 	if x != nil {
 		return x.Kept
 	}
@@ -5929,9 +5929,9 @@ func (x *TaskLosses) GetAlike() uint32 {
 	return 0
 }
 
-// KeptFailure is an alarm, a task's result or a returned message that neither its handler nor a hook has applied.
+// FailedWork is an alarm, a task's result or a returned message that neither its handler nor a hook has applied.
 // It waits for an operator. It also describes why a task is held; later then counts the task's further tries.
-type KeptFailure struct {
+type FailedWork struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cause         uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"`
 	Error         *Reply                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // of the handler's last run; for a message, the reason of its return
@@ -5943,20 +5943,20 @@ type KeptFailure struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *KeptFailure) Reset() {
-	*x = KeptFailure{}
+func (x *FailedWork) Reset() {
+	*x = FailedWork{}
 	mi := &file_wire_log_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *KeptFailure) String() string {
+func (x *FailedWork) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*KeptFailure) ProtoMessage() {}
+func (*FailedWork) ProtoMessage() {}
 
-func (x *KeptFailure) ProtoReflect() protoreflect.Message {
+func (x *FailedWork) ProtoReflect() protoreflect.Message {
 	mi := &file_wire_log_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -5968,42 +5968,42 @@ func (x *KeptFailure) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *KeptFailure) GetCause() uint64 {
+func (x *FailedWork) GetCause() uint64 {
 	if x != nil {
 		return x.Cause
 	}
 	return 0
 }
 
-func (x *KeptFailure) GetError() *Reply {
+func (x *FailedWork) GetError() *Reply {
 	if x != nil {
 		return x.Error
 	}
 	return nil
 }
 
-func (x *KeptFailure) GetWallUs() int64 {
+func (x *FailedWork) GetWallUs() int64 {
 	if x != nil {
 		return x.WallUs
 	}
 	return 0
 }
 
-func (x *KeptFailure) GetLater() uint64 {
+func (x *FailedWork) GetLater() uint64 {
 	if x != nil {
 		return x.Later
 	}
 	return 0
 }
 
-func (x *KeptFailure) GetTo() string {
+func (x *FailedWork) GetTo() string {
 	if x != nil {
 		return x.To
 	}
 	return ""
 }
 
-func (x *KeptFailure) GetMethod() string {
+func (x *FailedWork) GetMethod() string {
 	if x != nil {
 		return x.Method
 	}
@@ -6193,7 +6193,7 @@ type StepReport struct {
 	Advances      bool                   `protobuf:"varint,2,opt,name=advances,proto3" json:"advances,omitempty"`              // the task has passed its last step or group, and the next has attempts of its own
 	LimitUs       uint64                 `protobuf:"varint,3,opt,name=limit_us,json=limitUs,proto3" json:"limit_us,omitempty"` // with advances, if the attempt goes on: when it now times out
 	Wait          string                 `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`                       // the key of a wait that begins; retry_us is its timeout
-	Hold          *KeptFailure           `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`                       // why the task is held
+	Hold          *FailedWork            `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`                       // why the task is held
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6251,7 +6251,7 @@ func (x *StepReport) GetWait() string {
 	return ""
 }
 
-func (x *StepReport) GetHold() *KeptFailure {
+func (x *StepReport) GetHold() *FailedWork {
 	if x != nil {
 		return x.Hold
 	}
@@ -18137,15 +18137,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12*\n" +
 	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xbe\x04\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xbd\x04\n" +
 	"\n" +
 	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
 	"\afailure\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\afailure\x12\x19\n" +
 	"\bevery_us\x18\x03 \x01(\x04R\aeveryUs\x12!\n" +
 	"\fscheduled_us\x18\x04 \x01(\x04R\vscheduledUs\x12\x14\n" +
-	"\x05cause\x18\x05 \x01(\x04R\x05cause\x12.\n" +
-	"\x04kept\x18\x06 \x01(\v2\x1a.baton.wire.v1.KeptFailureR\x04kept\x123\n" +
+	"\x05cause\x18\x05 \x01(\x04R\x05cause\x12-\n" +
+	"\x04kept\x18\x06 \x01(\v2\x19.baton.wire.v1.FailedWorkR\x04kept\x123\n" +
 	"\x06stream\x18\a \x01(\v2\x1b.baton.wire.v1.StreamRecordR\x06stream\x12\x1a\n" +
 	"\battempts\x18\v \x01(\rR\battempts\x12\x1e\n" +
 	"\n" +
@@ -18177,8 +18177,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x18\n" +
 	"\aexcused\x18\x02 \x01(\rR\aexcused\x12\x15\n" +
 	"\x06ran_us\x18\x03 \x01(\x04R\x05ranUs\x12\x14\n" +
-	"\x05alike\x18\x04 \x01(\rR\x05alike\"\xa6\x01\n" +
-	"\vKeptFailure\x12\x14\n" +
+	"\x05alike\x18\x04 \x01(\rR\x05alike\"\xa5\x01\n" +
+	"\n" +
+	"FailedWork\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\x04R\x05cause\x12*\n" +
 	"\x05error\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\x05error\x12\x17\n" +
 	"\awall_us\x18\x03 \x01(\x03R\x06wallUs\x12\x14\n" +
@@ -18208,14 +18209,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tpostponed\x18\t \x01(\bR\tpostponed\x12<\n" +
 	"\fstream_sends\x18\n" +
 	" \x03(\v2\x19.baton.wire.v1.StreamSendR\vstreamSends\x12/\n" +
-	"\x05steps\x18\v \x01(\v2\x19.baton.wire.v1.StepReportR\x05steps\"\xba\x01\n" +
+	"\x05steps\x18\v \x01(\v2\x19.baton.wire.v1.StepReportR\x05steps\"\xb9\x01\n" +
 	"\n" +
 	"StepReport\x121\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x15.baton.wire.v1.ChangeR\boutcomes\x12\x1a\n" +
 	"\badvances\x18\x02 \x01(\bR\badvances\x12\x19\n" +
 	"\blimit_us\x18\x03 \x01(\x04R\alimitUs\x12\x12\n" +
-	"\x04wait\x18\x04 \x01(\tR\x04wait\x12.\n" +
-	"\x04hold\x18\x05 \x01(\v2\x1a.baton.wire.v1.KeptFailureR\x04hold\">\n" +
+	"\x04wait\x18\x04 \x01(\tR\x04wait\x12-\n" +
+	"\x04hold\x18\x05 \x01(\v2\x19.baton.wire.v1.FailedWorkR\x04hold\">\n" +
 	"\n" +
 	"StreamSend\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x18\n" +
@@ -19481,7 +19482,7 @@ var file_wire_log_proto_goTypes = []any{
 	(*TimerState)(nil),        // 56: baton.wire.v1.TimerState
 	(*StreamRecord)(nil),      // 57: baton.wire.v1.StreamRecord
 	(*TaskLosses)(nil),        // 58: baton.wire.v1.TaskLosses
-	(*KeptFailure)(nil),       // 59: baton.wire.v1.KeptFailure
+	(*FailedWork)(nil),        // 59: baton.wire.v1.FailedWork
 	(*ResolveFailure)(nil),    // 60: baton.wire.v1.ResolveFailure
 	(*TaskReport)(nil),        // 61: baton.wire.v1.TaskReport
 	(*StepReport)(nil),        // 62: baton.wire.v1.StepReport
@@ -19778,12 +19779,12 @@ var file_wire_log_proto_depIdxs = []int32{
 	18,  // 134: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
 	51,  // 135: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
 	38,  // 136: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	59,  // 137: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	59,  // 137: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
 	57,  // 138: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
 	38,  // 139: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
 	58,  // 140: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
 	215, // 141: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	38,  // 142: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	38,  // 142: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
 	51,  // 143: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
 	12,  // 144: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
 	55,  // 145: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
@@ -19792,7 +19793,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	63,  // 148: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
 	62,  // 149: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
 	31,  // 150: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
-	59,  // 151: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.KeptFailure
+	59,  // 151: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
 	55,  // 152: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
 	61,  // 153: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
 	18,  // 154: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner

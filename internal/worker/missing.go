@@ -87,7 +87,7 @@ func (run *alarmRun) holdForCode(s *session) *wire.Write {
 	if run.alarm.AwaitsCode() {
 		state.Kept.Later++
 	} else {
-		state.Kept = &wire.KeptFailure{Cause: state.GetCause(), Error: missingHandlerReply(id), WallUs: w.cfg.Wall().UnixMicro()}
+		state.Kept = &wire.FailedWork{Cause: state.GetCause(), Error: missingHandlerReply(id), WallUs: w.cfg.Wall().UnixMicro()}
 		run.committed = func(*wire.Result) {
 			w.cfg.Logger.Error("a task is held: deploy a build that has it", "session", s.id, "task", id.GetName(), "key", id.GetKey())
 		}

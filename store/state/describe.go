@@ -23,9 +23,9 @@ type Summary struct {
 	// DueUS is the log time at which the session's first timer is due. It is DueAlwaysUS if the session has members or
 	// is closing, and 0 if the owner has nothing to do until a client calls.
 	DueUS uint64
-	// KeptFailures is the number of failed alarms, tasks and messages that the session keeps until an operator deals
+	// FailedWork is the number of failed alarms, tasks and messages that the session keeps until an operator deals
 	// with them.
-	KeptFailures int
+	FailedWork int
 	// Bytes is the size that the session counts against the disk budget. ColdBytes is the part of it that nodes need
 	// not hold in memory, and that does not count against the byte budget.
 	Bytes, ColdBytes uint64
@@ -53,7 +53,7 @@ type Summary struct {
 func (r *Reader) summary(s *Session) Summary {
 	return Summary{
 		ID: s.ID, Owner: s.Owner.Proto(), Epoch: s.Epoch, Attached: len(s.Attachments),
-		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), KeptFailures: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
+		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), FailedWork: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
 		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(), ColdBytes: uint64(s.coldBytes()),
 		IsNew: s.IsNew,

@@ -49,7 +49,7 @@ var (
 )
 
 // ownerGroup counts the sessions that one incarnation of a worker owns. attached counts those with a client, kept adds
-// up their Summary.KeptFailures, and byVersion counts them by state version.
+// up their Summary.FailedWork, and byVersion counts them by state version.
 type ownerGroup struct {
 	owner                    Owner
 	sessions, attached, kept int
@@ -151,9 +151,9 @@ func (r *Reader) ownsSession(o Owner, id string) bool {
 	return slices.Equal(key, want)
 }
 
-// KeptFailures returns the number of failed alarms, tasks and messages that all sessions keep until an operator deals
+// FailedWork returns the number of failed alarms, tasks and messages that all sessions keep until an operator deals
 // with them.
-func (r *Reader) KeptFailures() (n int) {
+func (r *Reader) FailedWork() (n int) {
 	for _, g := range r.ownerGroups() {
 		n += g.kept
 	}

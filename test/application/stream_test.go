@@ -340,7 +340,10 @@ func TestStreamWhoseOpeningWasGivenUpIsClosed(t *testing.T) {
 
 // TestCutStreamDoesNotEndCleanly: the task returns nil when its time is up.
 func TestCutStreamDoesNotEndCleanly(t *testing.T) {
-	sp := &speaker{pause: 20 * time.Millisecond, options: []handlers.TaskOption{handlers.TaskTimeout(time.Second), handlers.TaskAttempts(2)}}
+	sp := &speaker{
+		pause:   20 * time.Millisecond,
+		options: []handlers.TaskOption{handlers.TaskTimeout(time.Second), handlers.TaskAttempts(2)},
+	}
 	run(t, sp.register, func(t *testing.T, a *app) {
 		got, err := recvEnd(t, openTalk(t, a.open("s"), 150), 0)
 		wantCode(t, err, baton.CodeTaskLost)
@@ -674,7 +677,7 @@ func TestCloseHookIsRetriedAndKept(t *testing.T) {
 		recvNumbers(t, st, 0, 3)
 		wantEOF(t, st)
 		a.Advance(2 * time.Minute)
-		if n := a.KeptFailures("s"); n != 1 {
+		if n := a.FailedWork("s"); n != 1 {
 			t.Fatalf("%d failures are kept", n)
 		}
 		isFixed.Store(true)
@@ -682,8 +685,8 @@ func TestCloseHookIsRetriedAndKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.wantJournal("s", "done: heard 3, sent 3")
-		if len(keys) != 1 || a.KeptFailures("s") != 0 {
-			t.Errorf("%d idempotency keys, %d kept failures", len(keys), a.KeptFailures("s"))
+		if len(keys) != 1 || a.FailedWork("s") != 0 {
+			t.Errorf("%d idempotency keys, %d failures", len(keys), a.FailedWork("s"))
 		}
 	})
 }

@@ -189,7 +189,7 @@ func (b *batch) storeAlarms() {
 	b.call(s, "alarm-later", cancelled)
 	b.callLater(s, "cancel-alarm", input{Name: cancelled.Name})
 
-	b.call(s, "alarm-now", input{Name: "fail-" + b.derived("error of a kept failure"), Value: b.long("payload of a kept failure")})
+	b.call(s, "alarm-now", input{Name: "fail-" + b.derived("error of failed work"), Value: b.long("payload of failed work")})
 	b.awaitFailures(s, 1)
 	b.discardLater(s)
 

@@ -64,7 +64,7 @@ async function showSessions() {
     table(
       sessions,
       'No sessions.',
-      ['Id', s => [sessionLink(s.id), s.kept_failures > 0 && [' ', badge('bad', plural(s.kept_failures, 'failure'))]]],
+      ['Id', s => [sessionLink(s.id), s.failed_work > 0 && [' ', badge('bad', plural(s.failed_work, 'failure'))]]],
       ['Node', s => (s.asleep ? span('dim', 'asleep') : s.owner)],
       ['Members', s => count(s.attached), 'number'],
       ['Size', s => bytes(s.bytes), 'number'],
@@ -110,7 +110,7 @@ const selectedSession = () => new URLSearchParams(location.hash.split('?')[1]).g
 let lastRead = {}
 
 async function readValues(session) {
-  const version = JSON.stringify([session.id, session.state_hash, session.contents?.collections, session.kept_failures])
+  const version = JSON.stringify([session.id, session.state_hash, session.contents?.collections, session.failed_work])
   const isCurrent =
     version === lastRead.version && (lastRead.values.collections.length === 0 || Date.now() - lastRead.at < rereadMs)
   if (!isCurrent)

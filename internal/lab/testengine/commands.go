@@ -205,7 +205,7 @@ func (c *cluster) listByTag(ctx context.Context, cmd *command) ([]byte, error) {
 	}
 }
 
-// retryFailures retries a session's kept failures as "baton session retry" does, and returns the first error.
+// retryFailures retries a session's failed work as "baton session retry" does, and returns the first error.
 func (c *cluster) retryFailures(ctx context.Context, session string) error {
 	var errs []error
 	for _, kept := range worker.ListKept(c.journal.row(session)) {

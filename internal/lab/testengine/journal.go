@@ -135,14 +135,14 @@ func messageEvent(sender string, m *wire.Message) event {
 	return event{Type: "message", Session: sender, To: m.GetTo(), Name: m.GetMethod(), Value: m.GetPayload()}
 }
 
-// updateRow reads the row of a session again, and records its end or its new kept failures. j.mu is held.
+// updateRow reads the row of a session again, and records its end or its new failed work. j.mu is held.
 func (j *journal) updateRow(id string, st *store.Reader) {
 	former := j.rows[id]
 	switch {
 	case st.HasSession(id):
 		j.rows[id] = st.Row(id)
 		j.changed[id] = true
-		j.recordKeptFailures(former, j.rows[id])
+		j.recordFailedWork(former, j.rows[id])
 	case former != nil:
 		j.flushRow(id)
 		delete(j.rows, id)
@@ -151,11 +151,11 @@ func (j *journal) updateRow(id string, st *store.Reader) {
 	j.workflows.observe(id, former, j.rows[id])
 }
 
-// recordKeptFailures records the failures that row keeps, and former did not. j.mu is held.
-func (j *journal) recordKeptFailures(former, row *wire.SessionRow) {
+// recordFailedWork records the failures that row keeps, and former did not. j.mu is held.
+func (j *journal) recordFailedWork(former, row *wire.SessionRow) {
 	known := listFailures(former)
 	for _, kept := range listFailures(row) {
-		if slices.ContainsFunc(known, func(k worker.Kept) bool { return proto.Equal(k.KeptFailure, kept.KeptFailure) }) {
+		if slices.ContainsFunc(known, func(k worker.Kept) bool { return proto.Equal(k.FailedWork, kept.FailedWork) }) {
 			continue
 		}
 		what := fmt.Sprintf("the alarm %q of %s has failed", kept.Timer.GetName(), row.GetId())
@@ -299,11 +299,11 @@ func (j *journal) untilNextTimer(nowUS uint64) time.Duration {
 // describe returns what a kit shows of a session.
 func (j *journal) describe(row *wire.SessionRow) *storedFields {
 	s := &storedFields{
-		State:        map[string]json.RawMessage{},
-		Alarms:       []alarm{},
-		Tasks:        []task{},
-		Members:      []string{},
-		KeptFailures: len(listFailures(row)),
+		State:      map[string]json.RawMessage{},
+		Alarms:     []alarm{},
+		Tasks:      []task{},
+		Members:    []string{},
+		FailedWork: len(listFailures(row)),
 	}
 	for _, c := range row.GetState() {
 		if key, ok := strings.CutPrefix(c.GetKey(), wire.AppPrefix); ok {

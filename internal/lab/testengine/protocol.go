@@ -162,11 +162,11 @@ func callerOf(t wire.Tab) *caller { return &caller{ID: t.MemberID(), Identity: t
 
 // storedFields is what a session stores, except for its items.
 type storedFields struct {
-	State        map[string]json.RawMessage `json:"state"`
-	Alarms       []alarm                    `json:"alarms"`
-	Tasks        []task                     `json:"tasks"`
-	Members      []string                   `json:"members"`
-	KeptFailures int                        `json:"kept_failures"`
+	State      map[string]json.RawMessage `json:"state"`
+	Alarms     []alarm                    `json:"alarms"`
+	Tasks      []task                     `json:"tasks"`
+	Members    []string                   `json:"members"`
+	FailedWork int                        `json:"failed_work"`
 }
 
 type alarm struct {

@@ -20,9 +20,9 @@ var (
 		"messages_waiting",
 		"Messages between sessions that wait for delivery in the cluster, as this node has applied it.",
 	)
-	metricKept = newMetricDesc(
-		"failures_kept",
-		"Alarms, results of tasks, returned messages and held tasks that wait for an operator in the cluster, as this node has applied it.",
+	metricFailedWork = newMetricDesc(
+		"failed_work",
+		"Failed alarms, tasks and messages that wait for an operator in the cluster, as this node has applied it.",
 	)
 	metricAttempts = newMetricDesc(
 		"task_attempts_total",
@@ -91,7 +91,7 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricMessages, count(worker.MessageDropped), "dropped")
 	src.View(func(s *store.Reader) {
 		to.gauge(metricInboxes, float64(s.WaitingMessages()))
-		to.gauge(metricKept, float64(s.KeptFailures()))
+		to.gauge(metricFailedWork, float64(s.FailedWork()))
 	})
 	to.counter(metricAttempts, tasks.OK, "ok")
 	to.counter(metricAttempts, tasks.Retried, "retried")

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
-// Resolution is the outcome of an operator's request to retry or discard a kept failure. A kept failure is an alarm, a
+// Resolution is the outcome of an operator's request to retry or discard failed work. That is an alarm, a
 // task's result or an undeliverable message that no handler or hook has applied, and that the session stores until an
 // operator decides.
 type Resolution uint8
@@ -62,7 +62,7 @@ func (c *Caller) DiscardFailure(ctx context.Context, session string, kept worker
 	)
 }
 
-// resolveFailure sends the request about a kept failure to the session's owner. It returns the parameter done if the
+// resolveFailure sends the request about failed work to the session's owner. It returns the parameter done if the
 // request has taken effect, and AlreadyResolved if the session no longer had the failure or there is an error.
 func (c *Caller) resolveFailure(ctx context.Context, session string, req *wire.ResolveFailure, done Resolution) (Resolution, error) {
 	payload, err := proto.Marshal(req)

@@ -25,7 +25,7 @@ func (tx *Tx) addOutputs(task *wire.TimerID, pushes [][]byte) error {
 
 // dropEndedOutputs deletes the stored outputs and the journal of each task that this transaction removes, because the
 // task was cancelled or its result was handled. It runs after the handler has returned, so that the handler can still read the
-// outputs. It also deletes the list of a stream whose kept failure an operator has resolved.
+// outputs. It also deletes the list of a stream whose failed work an operator has resolved.
 func (tx *Tx) dropEndedOutputs() {
 	drop := func(id *wire.TimerID) {
 		if !id.IsTask() {

@@ -58,7 +58,7 @@ type TaskAttempt struct {
 	Input, Checkpoint  []byte // must not be modified
 	Outputs            uint64 // how many outputs the task had emitted when it saved Checkpoint
 	HasJournal         bool
-	Hold               *wire.KeptFailure // why the task is held, or nil
+	Hold               *wire.FailedWork // why the task is held, or nil
 }
 
 // Fence returns the fencing token and the idempotency key that the attempt passes to other systems. All attempts of a

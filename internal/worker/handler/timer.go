@@ -130,10 +130,10 @@ func (tx *Tx) allTimers() []*wire.Timer {
 	return timersAfter(tx.over.base, slices.Concat(tx.over.timers, tx.timers))
 }
 
-// DropKeptFailure removes the record of failed work that a timer has kept for an operator to retry or discard. It
+// DropFailedWork removes the record of failed work that a timer has kept for an operator to retry or discard. It
 // cancels the timer too, unless the timer is a recurring alarm. The bytes of a cancelled timer no longer count towards
 // the limit of the state's size.
-func (tx *Tx) DropKeptFailure(t *wire.Timer) error {
+func (tx *Tx) DropFailedWork(t *wire.Timer) error {
 	change := &wire.TimerChange{Id: t.GetId(), Cancel: true}
 	if state := CloneState(t); state.GetEveryUs() != 0 {
 		state.Kept = nil

@@ -106,7 +106,7 @@ func (s *Steps) describeRunning(o handler.Outcome) (outcomes []*wire.Change) {
 
 // planHold returns the report that holds the task. s.mu is held.
 func (s *Steps) planHold(h held) *wire.TaskReport {
-	hold := &wire.KeptFailure{
+	hold := &wire.FailedWork{
 		Cause:  s.info.Cause,
 		Error:  &wire.Reply{Code: wire.Code_TASK_HELD, Message: wire.Clip(handler.TruncateText(h.reason), briefBytesMax)},
 		WallUs: s.reporter.cfg.Clock.Wall().UnixMicro(),

@@ -55,7 +55,7 @@ class OnKit:
         try:
             await work
         except baton.BatonError:
-            if not self.session.kept_failures:
+            if not self.session.failed_work:
                 raise
 
     async def expire(self, step):
@@ -66,7 +66,7 @@ class OnKit:
         runs = scenario_app.runs[self.id]
         observed = {
             "log": self.session.state.log,
-            "kept": self.session.kept_failures,
+            "kept": self.session.failed_work,
             "exists": not self.session.closed,
             "pushes": {
                 user: [push.value for push in self.tabs.get(user, self.session).pushes]

@@ -161,4 +161,4 @@ async def test_failed_close_hook_is_kept():
     await stream.end()
     with pytest.raises(baton.HandlerError, match='close hook of the stream "talk"'):
         await session.advance(60)
-    assert (session.kept_failures, session.alarms) == (1, {})
+    assert (session.failed_work, session.alarms) == (1, {})

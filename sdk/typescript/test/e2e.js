@@ -356,9 +356,9 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     while (kept().length < 2) await sleep(20)
     assert.match(
       baton('session', 'show', 'order:1'),
-      /kept failure \w{16}, result of task "order:charge", key "", since .*: handler_error "a bug"/,
+      /failure \w{16}, result of task "order:charge", key "", since .*: handler_error "a bug"/,
     )
-    assert.equal(JSON.parse(baton('session', 'list', '--failures', '--json')).kept_failures, 2)
+    assert.equal(JSON.parse(baton('session', 'list', '--failures', '--json')).failed_work, 2)
     assert.throws(() => baton('session', 'retry', 'order:1'), /2 of 2 failures are still kept/)
 
     await session.call('fix')

@@ -14,7 +14,7 @@ function onKit({ id, open = true }) {
   /** The kit rejects where a session keeps a failure. The scenarios count those failures instead. */
   const mayKeep = work =>
     work.catch(thrown => {
-      if (session().keptFailures === 0) throw thrown
+      if (session().failedWork === 0) throw thrown
     })
 
   return {
@@ -30,7 +30,7 @@ function onKit({ id, open = true }) {
     expire: () => session().expire(),
     until: check => check(),
     log: () => session().state.log,
-    kept: () => session().keptFailures,
+    kept: () => session().failedWork,
     exists: () => cluster.ids.includes(id),
     pushes: user => (tabs[user] ?? session()).pushes.map(push => push.value),
   }

@@ -324,7 +324,7 @@ test('changed code holds the task, and a rollback releases it', async t => {
     assert.match(session.tasks[0].held, reason)
   }
   await session.advance(30 * dayMs)
-  assert.deepEqual([runs, session.state.ends, session.keptFailures], [['charge'], [], 0])
+  assert.deepEqual([runs, session.state.ends, session.failedWork], [['charge'], [], 0])
 
   await deploy(flowWith(t => step(t, 'charge'))) // with a further step at the end
   await session.runTasks()

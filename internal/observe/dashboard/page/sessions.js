@@ -27,7 +27,7 @@ export function showSessions({ sessions, more }, query) {
       ['Node', s => s.owner || span('dim', s.asleep ? 'asleep' : 'none')],
       ['Opened by', s => nameOr(s.identity, '–')],
       ['Clients', s => count(s.attached), 'number'],
-      ['Kept failures', s => span(s.kept_failures ? 'bad' : 'dim', count(s.kept_failures)), 'number'],
+      ['Failed work', s => span(s.failed_work ? 'bad' : 'dim', count(s.failed_work)), 'number'],
       ['Size', s => bytes(s.bytes), 'number'],
       ['Expires in', expiryOf, 'number'],
     ),

@@ -27,7 +27,7 @@ export interface Stored {
     held?: string
   }[]
   members: string[]
-  kept_failures: number
+  failed_work: number
 }
 
 /** An event from the test engine that changes a SessionRecord or a TabRecord. */

@@ -49,7 +49,7 @@ export interface TestTask {
 
 /** What the engine has reported of one session. A session that is opened again has another record. */
 export class SessionRecord {
-  stored: Stored = { state: {}, alarms: [], tasks: [], members: [], kept_failures: 0 }
+  stored: Stored = { state: {}, alarms: [], tasks: [], members: [], failed_work: 0 }
   hasEnded = false
   readonly pushes: TestPush[] = []
   /** All pushes of the session, indexed by sequence number minus one. Unlike `pushes`, tests never empty this list. */
@@ -152,7 +152,7 @@ export class Records {
       case 'ended': {
         const session = this.session(event.session)
         session.hasEnded = true
-        session.stored = { ...session.stored, alarms: [], tasks: [], members: [], kept_failures: 0 }
+        session.stored = { ...session.stored, alarms: [], tasks: [], members: [], failed_work: 0 }
         this.sessions.delete(event.session)
         break
       }

@@ -134,8 +134,8 @@ export class TestSession<T extends SessionType> extends TestApp {
   }
 
   /** The number of failed alarms, `done` handlers and returned messages that the session keeps for an operator. */
-  get keptFailures(): number {
-    return this.#record.stored.kept_failures
+  get failedWork(): number {
+    return this.#record.stored.failed_work
   }
 
   get closed(): boolean {

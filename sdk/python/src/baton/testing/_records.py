@@ -28,7 +28,7 @@ class SessionRecord:
     state: Message = field(default_factory=dict)
     alarms: list[Message] = field(default_factory=list)
     tasks: list[Message] = field(default_factory=list)
-    kept_failures: int = 0
+    failed_work: int = 0
     has_ended: bool = False
     pushes: list[TestPush] = field(default_factory=list)
     #: All pushes, by their seq less one. Unlike `pushes`, no test empties it.
@@ -132,10 +132,10 @@ class Records:
             session.state = stored["state"]
             session.alarms = stored["alarms"]
             session.tasks = stored["tasks"]
-            session.kept_failures = stored["kept_failures"]
+            session.failed_work = stored["failed_work"]
         elif event["type"] == "ended":
             session.has_ended = True
             session.alarms = []
             session.tasks = []
-            session.kept_failures = 0
+            session.failed_work = 0
             del self.sessions[session.id]

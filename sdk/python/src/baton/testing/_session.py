@@ -142,9 +142,9 @@ class TestSession(_App, _Requests, Generic[S]):
         return {(task["name"], task["key"]): task["held"] for task in self._record.tasks if "held" in task}
 
     @property
-    def kept_failures(self) -> int:
+    def failed_work(self) -> int:
         """The number of failed alarms, `done` handlers and returned messages that the session keeps for an operator."""
-        return self._record.kept_failures
+        return self._record.failed_work
 
     @property
     def closed(self) -> bool:
@@ -165,7 +165,7 @@ class TestSession(_App, _Requests, Generic[S]):
         await self._driver.request("migrate", **self._caller)
 
     async def retry_failures(self) -> None:
-        """Retries the kept failures once, as `baton session retry` does. Raises the error of one that is still kept."""
+        """Retries the failed work once, as `baton session retry` does. Raises the error of work that fails again."""
         await self._driver.request("retry", **self._caller)
 
     async def expire(self) -> None:

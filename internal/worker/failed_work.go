@@ -14,7 +14,7 @@ import (
 )
 
 // Work without a caller is never dropped because its handler fails. It goes to the application's hook. Without a
-// hook, or if the hook fails too, it is kept in an alarm as a wire.KeptFailure. So it is bounded, moves and is backed up
+// hook, or if the hook fails too, it is kept in an alarm as a wire.FailedWork. So it is bounded, moves and is backed up
 // like any alarm, and keeps its session from expiring.
 //
 //	work                         is kept in
@@ -23,7 +23,7 @@ import (
 //	a returned message           a timer of its own kind
 //	a held task                  its own timer, which continues; see wire.Timer.IsHeld
 //
-// An operator retries or discards a kept failure with a node's call of wire.ResolveMethod.
+// An operator retries or discards failed work with a node's call of wire.ResolveMethod.
 
 const (
 	// keptUS is the delay, in microseconds, of a timer that only stores an unhandled failure for an operator. It is the
@@ -49,7 +49,7 @@ func (w *Worker) hasFailureHook(id *wire.TimerID) bool {
 // session stores it until an operator retries or discards it.
 type Kept struct {
 	Timer *wire.TimerID
-	*wire.KeptFailure
+	*wire.FailedWork
 }
 
 // ListKept returns the unhandled failures that a session stores for an operator, oldest first.
@@ -69,7 +69,7 @@ func (w *Worker) keepFailure(session, alarm string, state *wire.TimerState) {
 	if state.Kept != nil {
 		state.Kept.Later++
 	} else {
-		state.Kept = &wire.KeptFailure{Cause: state.GetCause(), Error: state.GetFailure(), WallUs: w.cfg.Wall().UnixMicro()}
+		state.Kept = &wire.FailedWork{Cause: state.GetCause(), Error: state.GetFailure(), WallUs: w.cfg.Wall().UnixMicro()}
 		w.cfg.Logger.Error("a failure is kept: see baton session show, and baton session retry", "session", session, "alarm", alarm)
 	}
 	state.Failure = nil
@@ -87,7 +87,7 @@ func keepMessage(over *handler.Overlay, m *wire.Message, now time.Time) *wire.Ti
 	if count >= KeptMessagesMax || size >= keptMessageBytesMax {
 		return nil
 	}
-	kept := &wire.KeptFailure{
+	kept := &wire.FailedWork{
 		Cause:  m.GetCause(),
 		Error:  &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()},
 		WallUs: now.UnixMicro(),
@@ -120,16 +120,16 @@ func (w *Worker) resolveFailure(tx *handler.Tx, payload []byte) ([]byte, error) 
 	case t.IsHeld():
 		return []byte{1}, tx.RetryHeldTask(t)
 	}
-	err := tx.DropKeptFailure(t)
+	err := tx.DropFailedWork(t)
 	if err == nil && req.GetStep() != wire.ResolveFailure_STEP_DISCARD {
-		err = w.runKeptFailure(tx, t, req.GetStep() == wire.ResolveFailure_STEP_HOOK)
+		err = w.runFailedWork(tx, t, req.GetStep() == wire.ResolveFailure_STEP_HOOK)
 	}
 	return []byte{1}, err
 }
 
-// runKeptFailure retries the failure that is stored in a timer. It runs the handler that failed or, if the boolean is
+// runFailedWork retries the failure that is stored in a timer. It runs the handler that failed or, if the boolean is
 // true, the failure hook. For an undeliverable message it always runs the hook.
-func (w *Worker) runKeptFailure(tx *handler.Tx, a *wire.Timer, hook bool) error {
+func (w *Worker) runFailedWork(tx *handler.Tx, a *wire.Timer, hook bool) error {
 	state, kept := a.GetState(), a.GetState().GetKept()
 	r, client, exists := &request{}, "", true
 	switch {

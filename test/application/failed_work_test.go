@@ -35,7 +35,7 @@ func (d *deploy) middleware(next handlers.Invoker) handlers.Invoker {
 
 func (a *app) wantKept(session string, want int) {
 	a.t.Helper()
-	if got := a.KeptFailures(session); got != want {
+	if got := a.FailedWork(session); got != want {
 		a.t.Fatalf("%s keeps %d failures, want %d", session, got, want)
 	}
 }
