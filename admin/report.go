@@ -13,7 +13,7 @@ type ReportRequest struct {
 // ReportListMax bounds the list of cut-off calls in a Report.
 const ReportListMax = 1000
 
-// Report describes what deploys and crashes have cost in a period. It is merged from a journal on
+// Report describes what deploys and crashes have cost in a period. It is merged from a history on
 // each node's disk, so it survives restarts. Times are by the clock of the recording node, and
 // restarts, failovers and cut-off calls are ordered by time.
 type Report struct {
@@ -34,8 +34,8 @@ type Report struct {
 	// Calls counts the runs of all handlers. Errors lists the methods that failed, most errors first.
 	Calls  uint64        `json:"calls"`
 	Errors []MethodStats `json:"errors"`
-	// Unreachable names the nodes whose journals are missing. Truncated names the nodes that have
-	// dropped records of the period, because a journal is bounded.
+	// Unreachable names the nodes whose histories are missing. Truncated names the nodes that have
+	// dropped records of the period, because a history is bounded.
 	Unreachable []string `json:"unreachable,omitempty"`
 	Truncated   []string `json:"truncated,omitempty"`
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/access"
-	"github.com/baton-cluster/baton/internal/observe/journal"
+	"github.com/baton-cluster/baton/internal/observe/history"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -64,7 +64,7 @@ func (n *Node) openOperator(context.Context) error {
 		Trust:             n.trust,
 		Audit:             n.cfg.Audit,
 		HTTP:              client,
-		Journals:          journal.NewReader(n.journal, n.roster, n.services),
+		Histories:         history.NewReader(n.history, n.roster, n.services),
 		BackupKeys:        n.cfg.BackupKeys,
 		CheckBackupTarget: n.checkBackupTarget,
 		Local: operator.Local{
@@ -96,7 +96,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l := operator.LocalStatus{Faults: n.Faults(), LeaseUS: left.Microseconds(), ClockUS: n.members.ClockAhead().Microseconds()}
 	l.SetAside, l.Storage = datadir.SetAsideDirs(n.cfg.Data), n.storage()
 	l.CertEnd, _ = n.identity.NotAfter()
-	l.CallRate, l.Expected = n.journal.CallsPerSecond(), n.cfg.ExpectedNodes
+	l.CallRate, l.Expected = n.history.CallsPerSecond(), n.cfg.ExpectedNodes
 	l.FailedUpgrades = n.worker.FailedUpgrades()
 	l.Links = n.localLinks()
 	l.Bottlenecks = n.worker.Overloaded()

@@ -80,7 +80,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Callers:      n.gate.Stats,
 		ClientMemory: n.budget.Stats,
 		Meter:        n.meter,
-		Journal:      n.journal.Stats,
+		History:      n.history.Stats,
 	}
 	src.MissingHandlers = n.countMissingHandlers
 	src.Database = n.cluster.DatabaseStats

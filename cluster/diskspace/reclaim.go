@@ -67,7 +67,7 @@ var ErrOlderReaders = errors.New("a backup, an audit, another node or a running 
 // The goroutine of Run finds that index in the node's replica, and erases everything that was deleted up to it. It
 // holds no lock while it compacts or waits; Reclaimer.mu guards only the status and the callback of OnErase.
 //
-//  1. It calls that callback, for the files outside log and database, such as the journal that names sessions.
+//  1. It calls that callback, for the files outside log and database, such as the history that names sessions.
 //  2. It commits a no-op, and takes a snapshot. The snapshot writes the deletions from memory to pebble's files; a
 //     compaction would otherwise not see them. The no-op is needed because Raft takes no snapshot unless it has applied
 //     an entry since this process started.
@@ -158,7 +158,7 @@ func (r *Reclaimer) Status() ReclaimStatus {
 	return s
 }
 
-// OnErase sets the callback that erases the node's files outside log and database, such as its journal. Each erasure
+// OnErase sets the callback that erases the node's files outside log and database, such as its history. Each erasure
 // calls fn with the log index up to which deleted data must go, and calls it again later if it fails. fn must be
 // idempotent, because the newest erasure calls it again after each restart.
 func (r *Reclaimer) OnErase(fn func(index uint64) error) {

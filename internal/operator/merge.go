@@ -104,11 +104,11 @@ func (a allCells) listConnections(ctx context.Context, f admin.ConnectionFilter)
 }
 
 func (a allCells) top(ctx context.Context, req admin.TopRequest) (admin.Top, error) {
-	return a.o.cfg.Journals.OfAllCells().Top(ctx, req)
+	return a.o.cfg.Histories.OfAllCells().Top(ctx, req)
 }
 
 func (a allCells) report(ctx context.Context, req admin.ReportRequest) (admin.Report, error) {
-	return a.o.cfg.Journals.OfAllCells().Report(ctx, req)
+	return a.o.cfg.Histories.OfAllCells().Report(ctx, req)
 }
 
 // statusTimeout bounds the wait for a cell's status. It covers findTimeout and the waits of Operator.Status.

@@ -21,7 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/node/trust"
-	"github.com/baton-cluster/baton/internal/observe/journal"
+	"github.com/baton-cluster/baton/internal/observe/history"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/membership"
@@ -122,7 +122,7 @@ type Config struct {
 	Failures Failures
 	// CloseLife is that of backend.Caller.
 	CloseLife func(ctx context.Context, session string, life wire.Life) error
-	Journals  *journal.Reader
+	Histories *history.Reader
 	Local     Local
 	Roster    *roster.Roster
 	// Cells and CellStats connect this node to the other cells.

@@ -34,9 +34,9 @@ type Table struct {
 	events []Event
 	// scratch is the buffer in which records are packed. Queries do not use it.
 	scratch []byte
-	// journal is the undo log of the running write. Changes are recorded in it only while journaling is set.
-	journal    []change
-	journaling bool
+	// undoLog has the changes of the running write. They are recorded only while recordsUndo is set.
+	undoLog     []change
+	recordsUndo bool
 }
 
 // row is the table's entry for one key. Rows are ordered by the hash of the key, so that a scan's
@@ -162,7 +162,7 @@ func (t *Table) insertRow(r row) {
 	t.sum ^= xxhash.Sum64String(r.rec)
 	t.addUsage(r, chargedBytesOf(r.rec))
 	t.updateCensus(r, 1)
-	t.addToJournal(change{row: r, inserted: true})
+	t.addToUndoLog(change{row: r, inserted: true})
 	t.changed.noteRow(r)
 }
 
@@ -174,7 +174,7 @@ func (t *Table) removeRow(r row) {
 	t.sum ^= xxhash.Sum64String(r.rec)
 	t.addUsage(r, -chargedBytesOf(r.rec))
 	t.updateCensus(r, -1)
-	t.addToJournal(change{row: r})
+	t.addToUndoLog(change{row: r})
 	t.changed.noteRow(r)
 }
 
@@ -186,7 +186,7 @@ func (t *Table) removeAllKeys() {
 	if t.changed != nil {
 		former.rows.Scan(t.changed.noteRow)
 	}
-	t.addToJournal(change{flushed: &former})
+	t.addToUndoLog(change{flushed: &former})
 	t.contents = newContents()
 	for _, w := range t.writers { // xor is commutative, so map order does not matter
 		t.sum ^= w.hash()

@@ -69,7 +69,7 @@ func (f file) hides(m marker) bool {
 }
 
 // readFiles reads all files below dir. It fails if a file is deleted meanwhile, or if pebble has not finished one.
-// Only pebble compresses: the log, the manifests and the journal are searched as they are.
+// Only pebble compresses: the log, the manifests and the history are searched as they are.
 func readFiles(dir string) (files []file, err error) {
 	err = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() || entry.Name() == resources.BallastName {

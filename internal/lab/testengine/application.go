@@ -59,7 +59,7 @@ type application struct {
 	app.Router
 	gate      *gate
 	postponed *postponed
-	journal   *journal
+	recorder  *recorder
 }
 
 // plantMethod replaces a session's state. Its payload is a plantedState. No app can have a method with this name.
@@ -88,11 +88,11 @@ func (a application) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	case err == nil || isNotRun(err):
 	case call.Origin == handler.FromJoin && wire.CodeOf(err) == wire.Code_APPLICATION_ERROR: // the refused tab gets it
 	case hook != "":
-		a.journal.recordFailure(fmt.Sprintf("the %s hook of %s has failed", hook, tx.Session()), err)
+		a.recorder.recordFailure(fmt.Sprintf("the %s hook of %s has failed", hook, tx.Session()), err)
 	case call.Origin == handler.FromNode && call.Method == wire.RoomCallMethod:
-		a.journal.recordFailure(fmt.Sprintf("a call by the room of %s has failed", tx.Session()), err)
+		a.recorder.recordFailure(fmt.Sprintf("a call by the room of %s has failed", tx.Session()), err)
 	case call.Origin == handler.FromUpgrade:
-		a.journal.recordFailedMigration(tx.Session(), err)
+		a.recorder.recordFailedMigration(tx.Session(), err)
 	}
 	return reply, err
 }

@@ -28,7 +28,7 @@ type cluster struct {
 	pool      *app.Pool
 	gate      *gate
 	postponed *postponed
-	journal   *journal
+	recorder  *recorder
 	links     *links
 	tabs      map[uint64]*tab
 	streams   map[uint64]*stream
@@ -48,7 +48,7 @@ func newCluster(dropsMessages bool) *cluster {
 	c := &cluster{
 		gate:      &gate{},
 		postponed: &postponed{streams: map[string]bool{}},
-		journal:   newJournal(),
+		recorder:  newRecorder(),
 		tabs:      map[uint64]*tab{},
 		streams:   map[uint64]*stream{},
 		followed:  map[uint64]context.CancelFunc{},
@@ -64,10 +64,10 @@ func newCluster(dropsMessages bool) *cluster {
 		Logger:         slog.New(slog.DiscardHandler),
 	})
 	c.postponed.clock = c.Clock
-	c.journal.beganUS = c.Clock.LogTimeUS()
-	c.Log.Subscribe(c.journal.recordDroppedMessages)
+	c.recorder.beganUS = c.Clock.LogTimeUS()
+	c.Log.Subscribe(c.recorder.recordDroppedMessages)
 	if dropsMessages {
-		c.Log.Inject(sendsMessages, c.journal.dropMessages)
+		c.Log.Inject(sendsMessages, c.recorder.dropMessages)
 	}
 	token := &wire.APIToken{Name: "app", Hash: wire.HashAPIToken(appToken), Role: wire.TokenRole_TOKEN_ROLE_APP}
 	_, err := c.Commit(&wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: &wire.CreateAPIToken{Token: token}}})
@@ -77,7 +77,7 @@ func newCluster(dropsMessages bool) *cluster {
 	if err != nil {
 		panic(fmt.Sprint("cannot start a cluster in memory: ", err))
 	}
-	c.links = newLinks(c.pool, c.journal)
+	c.links = newLinks(c.pool, c.recorder)
 	c.jobs.Go(func() { c.pool.Report(c.ctx, c.node.Owner, c.Log.ProposeWait) })
 	synctest.Wait()
 	c.Clock.Hurry(migrate.ReconnectMin) // a new director lets no session expire for that long
@@ -87,7 +87,7 @@ func newCluster(dropsMessages bool) *cluster {
 // observeCommit implements memcluster.Config.OnCommit.
 func (c *cluster) observeCommit(cmds []*wire.Command, results []*wire.Result, st *store.Reader) {
 	c.postponed.release()
-	c.journal.recordCommit(cmds, results, st)
+	c.recorder.recordCommit(cmds, results, st)
 }
 
 // newApplication returns what the node runs: the built-in methods of bin/baton, and a pool of apps, as in package server.
@@ -116,8 +116,11 @@ func (c *cluster) newApplication(n *memcluster.Node) memcluster.Application {
 	builtin := muxparts.Of(handlers.KV(), slog.Default())
 	router := app.Router{Application: builtin.App, Pool: c.pool}
 	return memcluster.Application{
-		Parts: muxparts.Parts{App: application{router, c.gate, c.postponed, c.journal}, Signals: app.SignalRouter{Pool: c.pool, Own: builtin.Signals}},
-		Apps:  gatedTasks{c.pool, func(session, name string) bool { return c.mayRunTask(c.journal.row(session), name) }},
+		Parts: muxparts.Parts{
+			App:     application{router, c.gate, c.postponed, c.recorder},
+			Signals: app.SignalRouter{Pool: c.pool, Own: builtin.Signals},
+		},
+		Apps: gatedTasks{c.pool, func(session, name string) bool { return c.mayRunTask(c.recorder.row(session), name) }},
 	}
 }
 
@@ -138,7 +141,7 @@ func (c *cluster) execute(o *order) report {
 			wake = c.began.Add(time.Duration(*o.WakeUS) * time.Microsecond)
 		}
 		r.More = c.run(wake)
-		r.Events = c.journal.takeEvents()
+		r.Events = c.recorder.takeEvents()
 	}
 	r.NowUS = time.Since(c.began).Microseconds()
 	return r

@@ -151,7 +151,7 @@ func errUnknownOp(cmd *command) error {
 
 // addTab adds the tab of a command "join" or "login", and returns the action that attaches it.
 func (c *cluster) addTab(cmd *command) action {
-	t := newTab(cmd, c.Network.NewLink(), c.journal)
+	t := newTab(cmd, c.Network.NewLink(), c.recorder)
 	c.tabs[cmd.Tab] = t
 	return withoutReply(func(ctx context.Context) (err error) {
 		if cmd.Op == "join" {
@@ -208,7 +208,7 @@ func (c *cluster) listByTag(ctx context.Context, cmd *command) ([]byte, error) {
 // retryFailures retries a session's failed work as "baton session retry" does, and returns the first error.
 func (c *cluster) retryFailures(ctx context.Context, session string) error {
 	var errs []error
-	for _, kept := range worker.ListKept(c.journal.row(session)) {
+	for _, kept := range worker.ListKept(c.recorder.row(session)) {
 		_, err := c.node.Backend.RetryFailure(ctx, session, kept)
 		errs = append(errs, err)
 	}
@@ -218,7 +218,7 @@ func (c *cluster) retryFailures(ctx context.Context, session string) error {
 // timeUntilExpiry returns what is left of a session's TTL. It fails if the TTL does not run.
 func (c *cluster) timeUntilExpiry(session string) (time.Duration, error) {
 	why := "has members, alarms, tasks or streams"
-	switch row := c.journal.row(session); {
+	switch row := c.recorder.row(session); {
 	case row == nil:
 		return 0, wire.Errorf(wire.Code_UNKNOWN_SESSION, "there is no session %q", session)
 	case row.GetTtlUs() == wire.TTLNeverUS:

@@ -15,10 +15,10 @@ func (c *cluster) startFollowing(t *tab, cmd *command) action {
 		c.jobs.Go(func() {
 			for reply, err := range listener.Follow(ctx, cmd.Name, cmd.Input) {
 				if ctx.Err() == nil {
-					c.journal.add(event{Type: "followed_reply", Followed: cmd.Followed, Value: reply, Error: newErrorBody(err)})
+					c.recorder.add(event{Type: "followed_reply", Followed: cmd.Followed, Value: reply, Error: newErrorBody(err)})
 				}
 			}
-			c.journal.add(event{Type: "followed_ended", Followed: cmd.Followed})
+			c.recorder.add(event{Type: "followed_ended", Followed: cmd.Followed})
 		})
 		return nil
 	})

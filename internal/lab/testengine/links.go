@@ -23,8 +23,8 @@ const appToken = "test-engine"
 //
 // From the messages that pass, links knows which runs and attempts the apps are executing.
 type links struct {
-	client  *http.Client
-	journal *journal
+	client   *http.Client
+	recorder *recorder
 
 	mu      sync.Mutex
 	sockets map[uint64]*websocket.Conn // by app
@@ -62,9 +62,9 @@ func parseHeader(message []byte) (h header, err error) {
 	return h, err
 }
 
-func newLinks(pool *app.Pool, journal *journal) *links {
+func newLinks(pool *app.Pool, recorder *recorder) *links {
 	return &links{
-		client: batontest.HTTPClient(pool), journal: journal, sockets: map[uint64]*websocket.Conn{}, working: map[work]string{},
+		client: batontest.HTTPClient(pool), recorder: recorder, sockets: map[uint64]*websocket.Conn{}, working: map[work]string{},
 	}
 }
 
@@ -119,7 +119,7 @@ func (l *links) readFrames(id uint64, socket *websocket.Conn) {
 				l.track(id, h)
 			}
 		}
-		l.journal.add(event{Type: "app", App: id, Messages: bytes.ReplaceAll(frame, []byte("\n"), nil)})
+		l.recorder.add(event{Type: "app", App: id, Messages: bytes.ReplaceAll(frame, []byte("\n"), nil)})
 	}
 }
 

@@ -74,7 +74,7 @@ func (c *cluster) startAction(r *request, act action) {
 		defer cancel()
 		r.reply, r.err = act(ctx)
 		close(r.done)
-		c.journal.announce()
+		c.recorder.announce()
 	})
 }
 
@@ -100,7 +100,7 @@ func (c *cluster) run(wake time.Time) (more bool) {
 		case !wake.IsZero() && wake.Before(limit):
 			limit = wake
 		}
-		c.passTime(min(time.Until(limit), c.journal.untilNextTimer(c.Clock.LogTimeUS())))
+		c.passTime(min(time.Until(limit), c.recorder.untilNextTimer(c.Clock.LogTimeUS())))
 	}
 }
 
@@ -121,7 +121,7 @@ func (c *cluster) settle() {
 
 // followExpulsions lets each listener whose user was expelled try to become a member, because its permission may have risen.
 func (c *cluster) followExpulsions() {
-	for _, e := range c.journal.takeExpulsions() {
+	for _, e := range c.recorder.takeExpulsions() {
 		for _, t := range c.tabs {
 			if t.session == e.session && t.credentials.Identity == e.user && t.ticket == nil {
 				c.startAction(&request{}, withoutReply(t.rejoin))
@@ -149,7 +149,7 @@ func (c *cluster) isBehind() (behind bool) {
 	})
 	isDelayed := func(r *request) bool { return r.isActing() && c.Clock.Now() < r.hurryUntil }
 	behind = behind || c.postponed.isReleasing() || slices.ContainsFunc(c.requests, isDelayed)
-	return behind || c.journal.hasRow(func(row *wire.SessionRow) bool {
+	return behind || c.recorder.hasRow(func(row *wire.SessionRow) bool {
 		return hasPendingHook(row) || slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool {
 			return t.GetDueUs() <= nowUS && !c.isGated(row, t)
 		})
@@ -184,13 +184,13 @@ func (c *cluster) endRequests(apps appStatus) {
 			isOver = !r.isActing()
 		case c.awaitsAttempt(r, apps) && !r.runsTasks:
 			isOver = false
-		case r.runsTasks && !apps.hasAttempts && !c.journal.hasRow(c.hasOpenTask):
+		case r.runsTasks && !apps.hasAttempts && !c.recorder.hasRow(c.hasOpenTask):
 			isOver = true
 		case r.runsTasks && isOver:
 			r.err = wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "a session still has a task after %v", tasksTimeout)
 		}
 		if isOver {
-			c.journal.recordDone(r.id, r.session, r.reply, r.err)
+			c.recorder.recordDone(r.id, r.session, r.reply, r.err)
 		}
 		return isOver
 	})
@@ -215,7 +215,7 @@ func (c *cluster) hasOpenTask(row *wire.SessionRow) bool {
 // awaitsAttempt reports whether a request lets no time pass because an attempt runs, so that no attempt times out
 // because it takes real time. An advance beside "run_tasks" does let it pass: that is how a test causes a timeout.
 func (c *cluster) awaitsAttempt(r *request, apps appStatus) bool {
-	return apps.hasAttempts && (r.runsTasks || r.runsWorkflows && !c.gate.tasks.Load() && c.journal.workflows.hasAttempts())
+	return apps.hasAttempts && (r.runsTasks || r.runsWorkflows && !c.gate.tasks.Load() && c.recorder.workflows.hasAttempts())
 }
 
 // timeLimit returns the time up to which the requests let time pass, if any does.
@@ -232,13 +232,13 @@ func (c *cluster) timeLimit(apps appStatus) (limit time.Time, mayPass bool) {
 // polls pause while it is idle, and held work hides the later timers of its session from that pause.
 func (c *cluster) passTime(d time.Duration) {
 	select {
-	case <-c.journal.news: // of the past
+	case <-c.recorder.news: // of the past
 	default:
 	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
-	case <-c.journal.news:
+	case <-c.recorder.news:
 	case <-timer.C:
 	}
 }

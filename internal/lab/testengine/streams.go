@@ -18,14 +18,14 @@ import (
 // stream is a tab's end of a stream. It reads each message at once, so it is never too slow.
 type stream struct {
 	number   uint64
-	journal  *journal
+	recorder *recorder
 	client   *client.Stream // set by open
 	isClosed atomic.Bool    // by the test
 }
 
 // addStream adds the stream of a command "open_stream", and returns the action that opens it. The reply is its id.
 func (c *cluster) addStream(t *tab, cmd *command) action {
-	s := &stream{number: cmd.Stream, journal: c.journal}
+	s := &stream{number: cmd.Stream, recorder: c.recorder}
 	c.streams[cmd.Stream] = s
 	return func(ctx context.Context) ([]byte, error) {
 		member, err := t.joinAsMember(ctx)
@@ -52,12 +52,12 @@ func (s *stream) receive(ctx context.Context) {
 			e.Format = "bytes"
 			e.Value = appendJSON(nil, message.Payload())
 		}
-		s.journal.add(e)
+		s.recorder.add(e)
 	}
 	if errors.Is(err, io.EOF) || s.isClosed.Load() {
 		err = nil
 	}
-	s.journal.add(event{Type: "stream_closed", Stream: s.number, Error: newErrorBody(err)})
+	s.recorder.add(event{Type: "stream_closed", Stream: s.number, Error: newErrorBody(err)})
 }
 
 // execute runs a command on a stream that was opened.

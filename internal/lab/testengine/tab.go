@@ -24,7 +24,7 @@ type tab struct {
 	credentials credentials
 	ticket      []byte // the secret of its ticket; nil for a login
 	link        *memnet.Link
-	journal     *journal
+	recorder    *recorder
 
 	mu       sync.Mutex
 	client   *client.Client
@@ -43,13 +43,13 @@ type credentials struct {
 var errLeft = wire.Errorf(wire.Code_PERMISSION_DENIED, "the tab has left")
 
 // newTab returns the tab of a command "join" or "login". It has yet to attach.
-func newTab(cmd *command, link *memnet.Link, journal *journal) *tab {
+func newTab(cmd *command, link *memnet.Link, recorder *recorder) *tab {
 	return &tab{
 		number:      cmd.Tab,
 		session:     cmd.Session,
 		credentials: credentials{Identity: cmd.Identity, Claims: cmd.Claims, Secret: []byte(rand.Text()[:wire.IDBytes])},
 		link:        link,
-		journal:     journal,
+		recorder:    recorder,
 		end:         errLeft,
 	}
 }
@@ -97,7 +97,7 @@ func (t *tab) attach(ctx context.Context, c *memcluster.Cluster, open bool) erro
 	t.client = dialed
 	t.mu.Unlock()
 
-	firstPush := t.journal.row(t.session).GetPushNext() // a new listener may also get earlier pushes
+	firstPush := t.recorder.row(t.session).GetPushNext() // a new listener may also get earlier pushes
 	var listener *client.Session
 	if t.ticket != nil {
 		listener, err = dialed.Listen(ctx, t.session, t.ticket)
@@ -123,7 +123,7 @@ func (t *tab) listen(listener *client.Session, firstPush uint64) {
 	t.update(func() { t.listener = listener })
 	listener.OnPush(func(p client.Push) {
 		if p.Seq >= firstPush {
-			t.journal.add(event{Type: "received", Tab: t.number, Seq: p.Seq})
+			t.recorder.add(event{Type: "received", Tab: t.number, Seq: p.Seq})
 		}
 	})
 	listener.OnSignal(func(s *wire.Signal) {
@@ -134,7 +134,7 @@ func (t *tab) listen(listener *client.Session, firstPush uint64) {
 		if s.GetTab() != "" {
 			e.Caller = callerOf(wire.Tab{ID: s.GetTab(), Identity: s.GetIdentity()})
 		}
-		t.journal.add(e)
+		t.recorder.add(e)
 	})
 	go func() {
 		<-listener.Done()
@@ -199,7 +199,7 @@ func (t *tab) update(change func()) {
 	default:
 		e.Permission = t.member.Permission().Label()
 	}
-	t.journal.add(e)
+	t.recorder.add(e)
 }
 
 func (t *tab) call(ctx context.Context, name string, input []byte) ([]byte, error) {

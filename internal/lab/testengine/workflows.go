@@ -70,12 +70,12 @@ func isWaiting(t *wire.Timer) bool { return t.GetState().GetWaiting() != "" }
 
 // mayRunTask reports whether a request has asked for the session's tasks of that name. row may be nil.
 func (c *cluster) mayRunTask(row *wire.SessionRow, name string) bool {
-	return c.gate.tasks.Load() || c.gate.workflows.Load() && c.journal.workflows.mustContinue(row, name, c.Clock.LogTimeUS())
+	return c.gate.tasks.Load() || c.gate.workflows.Load() && c.recorder.workflows.mustContinue(row, name, c.Clock.LogTimeUS())
 }
 
 // retryHeldTasks makes each held task due at once, because the test may have deployed code that fits it.
 func (c *cluster) retryHeldTasks() {
-	for _, row := range c.journal.listRows() {
+	for _, row := range c.recorder.listRows() {
 		for _, t := range row.GetTimers() {
 			if !t.IsHeld() {
 				continue

@@ -1,6 +1,6 @@
 // Package meter counts, in bounded memory, the runs of a node's handlers by method and by session,
 // and the disruptions that clients may notice. Package monitor exports the totals to Prometheus, and
-// package journal stores the figures of each interval. It reads no clock and does no IO.
+// package history stores the figures of each interval. It reads no clock and does no IO.
 package meter
 
 import (

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/observe/journal"
+	"github.com/baton-cluster/baton/internal/observe/history"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -286,10 +286,10 @@ func (d *Departure) RecordUnfinishedDrain(ctx context.Context, drainErr error) {
 	}
 }
 
-// DescribeStop returns the journal's record of a node that is closing. fault is the reason why it
+// DescribeStop returns the history's record of a node that is closing. fault is the reason why it
 // stops by itself, or nil.
-func (d *Departure) DescribeStop(fault error) journal.Stop {
-	stop := journal.Stop{SessionsLeft: d.CountOwned()}
+func (d *Departure) DescribeStop(fault error) history.Stop {
+	stop := history.Stop{SessionsLeft: d.CountOwned()}
 	switch why := d.unfinished.Load(); {
 	case fault != nil:
 		stop.Reason = fault.Error()

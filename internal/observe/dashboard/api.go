@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// statusAge and journalAge are how long viewers share a response. Top and Report read the
-	// journals on all nodes' disks.
+	// statusAge and historyAge are how long viewers share a response. Top and Report read the
+	// histories on all nodes' disks.
 	statusAge  = time.Second
-	journalAge = 5 * time.Second
+	historyAge = 5 * time.Second
 	// lookupsPerSecond limits the searches, and likewise the requests for one session, of all viewers.
 	lookupsPerSecond = 10
 
@@ -107,7 +107,7 @@ func (a *api) getTop(ctx context.Context, q url.Values) (any, error) {
 	if by != admin.ByCalls && by != admin.ByTime && by != admin.ByBytes {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "sessions are ordered by calls, time or bytes")
 	}
-	return a.cache.get("top "+window.String()+by, journalAge, func() (any, error) {
+	return a.cache.get("top "+window.String()+by, historyAge, func() (any, error) {
 		at := time.Now()
 		top, err := a.source.Top(ctx, admin.TopRequest{WindowUS: window.Microseconds(), By: by, Steps: chartSteps})
 		return topResponse{top, at}, err
@@ -119,7 +119,7 @@ func (a *api) getReport(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.cache.get("report "+window.String(), journalAge, func() (any, error) {
+	return a.cache.get("report "+window.String(), historyAge, func() (any, error) {
 		report, err := a.source.Report(ctx, admin.ReportRequest{SinceUS: window.Microseconds()})
 		report.CutOff = report.CutOff[max(len(report.CutOff)-cutOffShown, 0):]
 		return report, err

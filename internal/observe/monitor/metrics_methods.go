@@ -41,9 +41,9 @@ var (
 		"failover_seconds",
 		"Failovers that this node directed as leader, from the loss of a node until its sessions with clients had new owners, an election included.",
 	)
-	metricJournal = newMetricDesc(
-		"journal_failures_total",
-		"Failed reads and writes of the journal behind baton top and baton report.",
+	metricHistoryFailures = newMetricDesc(
+		"history_failures_total",
+		"Failed reads and writes of the history behind baton top and baton report.",
 	)
 )
 
@@ -71,9 +71,9 @@ func (src *Sources) collectMethods(to sink) {
 	to.counter(metricMoves, disruptions.MovesFailed, "failed")
 	to.distribution(metricMovePause, disruptions.MovePauses)
 	to.distribution(metricClientPause, disruptions.ClientPauses)
-	journal := src.Journal()
-	to.distribution(metricFailovers, journal.Failovers)
-	to.counter(metricJournal, journal.Failures)
+	history := src.History()
+	to.distribution(metricFailovers, history.Failovers)
+	to.counter(metricHistoryFailures, history.Failures)
 }
 
 func (to sink) distribution(desc *prometheus.Desc, d histogram.Durations, labels ...string) {

@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
-	"github.com/baton-cluster/baton/internal/observe/journal"
+	"github.com/baton-cluster/baton/internal/observe/history"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/app"
@@ -69,7 +69,7 @@ type Sources struct {
 	}
 	Database  func() cluster.DatabaseStats
 	Meter     *meter.Meter
-	Journal   func() journal.Stats
+	History   func() history.Stats
 	Tasks     func() task.Stats
 	LeaseLeft func(incarnation uint64) (time.Duration, bool)
 	Detection func() director.Detection

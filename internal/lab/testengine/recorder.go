@@ -20,9 +20,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// journal collects the events for the next report. It follows the log, and so has the latest row of each session. It
+// recorder collects the events for the next report. It follows the log, and so has the latest row of each session. It
 // is safe for concurrent use.
-type journal struct {
+type recorder struct {
 	beganUS   uint64        // the log time at which the cluster started
 	news      chan struct{} // has an element after each commit and each event
 	workflows *workflows
@@ -37,8 +37,8 @@ type journal struct {
 
 type expulsion struct{ session, user string }
 
-func newJournal() *journal {
-	return &journal{
+func newRecorder() *recorder {
+	return &recorder{
 		news:       make(chan struct{}, 1),
 		workflows:  &workflows{continuing: map[namedTasks]bool{}},
 		rows:       map[string]*wire.SessionRow{},
@@ -48,77 +48,77 @@ func newJournal() *journal {
 }
 
 // announce wakes the goroutine that lets time pass.
-func (j *journal) announce() {
+func (rec *recorder) announce() {
 	select {
-	case j.news <- struct{}{}:
+	case rec.news <- struct{}{}:
 	default:
 	}
 }
 
-func (j *journal) add(e event) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.events = append(j.events, e)
-	j.announce()
+func (rec *recorder) add(e event) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.events = append(rec.events, e)
+	rec.announce()
 }
 
 // takeEvents returns the events since its last call.
-func (j *journal) takeEvents() []event {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(j.changed)) {
-		j.flushRow(id)
+func (rec *recorder) takeEvents() []event {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(rec.changed)) {
+		rec.flushRow(id)
 	}
-	events := j.events
-	j.events = nil
+	events := rec.events
+	rec.events = nil
 	return events
 }
 
-// flushRow adds the event that describes a session, if the session has changed. j.mu is held.
-func (j *journal) flushRow(id string) {
-	if j.changed[id] {
-		delete(j.changed, id)
-		j.events = append(j.events, event{Type: "session", Session: id, Stored: j.describe(j.rows[id])})
+// flushRow adds the event that describes a session, if the session has changed. rec.mu is held.
+func (rec *recorder) flushRow(id string) {
+	if rec.changed[id] {
+		delete(rec.changed, id)
+		rec.events = append(rec.events, event{Type: "session", Session: id, Stored: rec.describe(rec.rows[id])})
 	}
 }
 
 // recordCommit records the effects of an entry of the log.
-func (j *journal) recordCommit(cmds []*wire.Command, results []*wire.Result, st *store.Reader) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	defer j.announce()
+func (rec *recorder) recordCommit(cmds []*wire.Command, results []*wire.Result, st *store.Reader) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	defer rec.announce()
 	for i, cmd := range cmds {
 		if results[i].GetCode() != wire.Code_OK || results[i].GetDuplicate() {
 			continue
 		}
 		w := cmd.GetWrite()
-		j.recordEffects(w)
+		rec.recordEffects(w)
 		id := cmp.Or(
 			w.GetSession(), cmd.GetOpen().GetSession(), cmd.GetAttach().GetSession(), cmd.GetDetach().GetSession(),
 			cmd.GetClose().GetSession(), cmd.GetExpire().GetSession(),
 		)
-		j.updateRow(id, st)
+		rec.updateRow(id, st)
 		for _, m := range w.GetSends() {
-			j.updateRow(m.GetTo(), st) // the message may have opened it
+			rec.updateRow(m.GetTo(), st) // the message may have opened it
 		}
 	}
 }
 
-// recordEffects records the pushes, messages and expulsions of a Write, which may be nil. j.mu is held.
-func (j *journal) recordEffects(w *wire.Write) {
+// recordEffects records the pushes, messages and expulsions of a Write, which may be nil. rec.mu is held.
+func (rec *recorder) recordEffects(w *wire.Write) {
 	for i, payload := range w.GetPushes() {
 		e := pushEvent(payload)
 		e.Session = w.GetSession()
 		if recipients := w.GetRecipients(); i < len(recipients) {
 			e.To = recipients[i]
 		}
-		j.events = append(j.events, e)
+		rec.events = append(rec.events, e)
 	}
 	for _, m := range w.GetSends() {
-		j.events = append(j.events, messageEvent(w.GetSession(), m))
+		rec.events = append(rec.events, messageEvent(w.GetSession(), m))
 	}
 	for _, user := range w.GetExpel() {
-		j.expulsions = append(j.expulsions, expulsion{w.GetSession(), user})
+		rec.expulsions = append(rec.expulsions, expulsion{w.GetSession(), user})
 	}
 }
 
@@ -135,24 +135,24 @@ func messageEvent(sender string, m *wire.Message) event {
 	return event{Type: "message", Session: sender, To: m.GetTo(), Name: m.GetMethod(), Value: m.GetPayload()}
 }
 
-// updateRow reads the row of a session again, and records its end or its new failed work. j.mu is held.
-func (j *journal) updateRow(id string, st *store.Reader) {
-	former := j.rows[id]
+// updateRow reads the row of a session again, and records its end or its new failed work. rec.mu is held.
+func (rec *recorder) updateRow(id string, st *store.Reader) {
+	former := rec.rows[id]
 	switch {
 	case st.HasSession(id):
-		j.rows[id] = st.Row(id)
-		j.changed[id] = true
-		j.recordFailedWork(former, j.rows[id])
+		rec.rows[id] = st.Row(id)
+		rec.changed[id] = true
+		rec.recordFailedWork(former, rec.rows[id])
 	case former != nil:
-		j.flushRow(id)
-		delete(j.rows, id)
-		j.events = append(j.events, event{Type: "ended", Session: id})
+		rec.flushRow(id)
+		delete(rec.rows, id)
+		rec.events = append(rec.events, event{Type: "ended", Session: id})
 	}
-	j.workflows.observe(id, former, j.rows[id])
+	rec.workflows.observe(id, former, rec.rows[id])
 }
 
-// recordFailedWork records the failures that row keeps, and former did not. j.mu is held.
-func (j *journal) recordFailedWork(former, row *wire.SessionRow) {
+// recordFailedWork records the failures that row keeps, and former did not. rec.mu is held.
+func (rec *recorder) recordFailedWork(former, row *wire.SessionRow) {
 	known := listFailures(former)
 	for _, kept := range listFailures(row) {
 		if slices.ContainsFunc(known, func(k worker.Kept) bool { return proto.Equal(k.FailedWork, kept.FailedWork) }) {
@@ -166,7 +166,7 @@ func (j *journal) recordFailedWork(former, row *wire.SessionRow) {
 		} else if kept.GetTo() != "" {
 			what = fmt.Sprintf("the message %q of %s to %s has had no effect", kept.GetMethod(), row.GetId(), kept.GetTo())
 		}
-		j.events = append(j.events, failureEvent(what+", and no failure hook took it", handler.ReplyError(kept.GetError())))
+		rec.events = append(rec.events, failureEvent(what+", and no failure hook took it", handler.ReplyError(kept.GetError())))
 	}
 }
 
@@ -177,7 +177,7 @@ func taskName(id *wire.TimerID) string {
 }
 
 // recordFailure records an error that has no caller. what says which work has failed.
-func (j *journal) recordFailure(what string, err error) { j.add(failureEvent(what, err)) }
+func (rec *recorder) recordFailure(what string, err error) { rec.add(failureEvent(what, err)) }
 
 func failureEvent(what string, err error) event {
 	body := newErrorBody(err)
@@ -186,39 +186,39 @@ func failureEvent(what string, err error) event {
 }
 
 // recordDroppedMessages records the messages that could neither be delivered nor return.
-func (j *journal) recordDroppedMessages(events []store.Event) {
+func (rec *recorder) recordDroppedMessages(events []store.Event) {
 	for _, e := range events {
 		if e.Kind == store.EventMessageDropped {
 			m := e.Message
 			what := fmt.Sprintf("the message %q of %s to %s has had no effect, and cannot return", m.GetMethod(), m.GetFrom(), m.GetTo())
-			j.recordFailure(what, &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()})
+			rec.recordFailure(what, &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()})
 		}
 	}
 }
 
-func (j *journal) recordFailedMigration(session string, err error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.migrations[session] = err
+func (rec *recorder) recordFailedMigration(session string, err error) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.migrations[session] = err
 }
 
 // recordDone records the end of a request, after the sessions that it may have changed. A node tells no client why a
 // migration has failed, but a test should learn that.
-func (j *journal) recordDone(id uint64, session string, reply []byte, err error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+func (rec *recorder) recordDone(id uint64, session string, reply []byte, err error) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 	e := event{Type: "done", ID: id, Error: newErrorBody(err)}
 	if json.Valid(reply) {
 		e.Value = reply
 	}
-	if cause := j.migrations[session]; cause != nil && wire.CodeOf(err) == wire.Code_UPGRADE_FAILED {
+	if cause := rec.migrations[session]; cause != nil && wire.CodeOf(err) == wire.Code_UPGRADE_FAILED {
 		e.Error.Message = "the migrate of the session's type has failed: " + newErrorBody(cause).Message
 	}
 	if id == 0 {
 		e.Type = "failure"
 	}
 	if id != 0 || err != nil {
-		j.events = append(j.events, e)
+		rec.events = append(rec.events, e)
 	}
 }
 
@@ -226,7 +226,7 @@ func (j *journal) recordDone(id uint64, session string, reply []byte, err error)
 func sendsMessages(cmd *wire.Command) bool { return len(cmd.GetWrite().GetSends()) > 0 }
 
 // dropMessages is a memlog.Fault. It commits Writes without their messages, and records these as if they had been sent.
-func (j *journal) dropMessages(p *memlog.Proposal) {
+func (rec *recorder) dropMessages(p *memlog.Proposal) {
 	proposed := p.Commands
 	p.Commands = nil
 	for _, cmd := range proposed {
@@ -240,40 +240,40 @@ func (j *journal) dropMessages(p *memlog.Proposal) {
 		if result.GetCode() == wire.Code_OK && !result.GetDuplicate() {
 			w := proposed[i].GetWrite()
 			for _, m := range w.GetSends() {
-				j.add(messageEvent(w.GetSession(), m))
+				rec.add(messageEvent(w.GetSession(), m))
 			}
 		}
 	}
 	p.Answer()
 }
 
-func (j *journal) takeExpulsions() []expulsion {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	list := j.expulsions
-	j.expulsions = nil
+func (rec *recorder) takeExpulsions() []expulsion {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	list := rec.expulsions
+	rec.expulsions = nil
 	return list
 }
 
 // row returns the row of a session, or nil.
-func (j *journal) row(id string) *wire.SessionRow {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.rows[id]
+func (rec *recorder) row(id string) *wire.SessionRow {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return rec.rows[id]
 }
 
 // listRows returns the rows of all sessions, by id.
-func (j *journal) listRows() []*wire.SessionRow {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return slices.SortedFunc(maps.Values(j.rows), func(a, b *wire.SessionRow) int { return cmp.Compare(a.GetId(), b.GetId()) })
+func (rec *recorder) listRows() []*wire.SessionRow {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return slices.SortedFunc(maps.Values(rec.rows), func(a, b *wire.SessionRow) int { return cmp.Compare(a.GetId(), b.GetId()) })
 }
 
 // hasRow reports whether the row of any session matches.
-func (j *journal) hasRow(matches func(*wire.SessionRow) bool) bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for _, row := range j.rows {
+func (rec *recorder) hasRow(matches func(*wire.SessionRow) bool) bool {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	for _, row := range rec.rows {
 		if matches(row) {
 			return true
 		}
@@ -282,11 +282,11 @@ func (j *journal) hasRow(matches func(*wire.SessionRow) bool) bool {
 }
 
 // untilNextTimer returns the time from the log time nowUS until the first later alarm or step of a task, or a very long time.
-func (j *journal) untilNextTimer(nowUS uint64) time.Duration {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+func (rec *recorder) untilNextTimer(nowUS uint64) time.Duration {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 	left := wire.TTLNever
-	for _, row := range j.rows {
+	for _, row := range rec.rows {
 		for _, t := range row.GetTimers() {
 			if t.GetDueUs() > nowUS {
 				left = min(left, time.Duration(t.GetDueUs()-nowUS)*time.Microsecond)
@@ -297,7 +297,7 @@ func (j *journal) untilNextTimer(nowUS uint64) time.Duration {
 }
 
 // describe returns what a kit shows of a session.
-func (j *journal) describe(row *wire.SessionRow) *storedFields {
+func (rec *recorder) describe(row *wire.SessionRow) *storedFields {
 	s := &storedFields{
 		State:      map[string]json.RawMessage{},
 		Alarms:     []alarm{},
@@ -313,11 +313,11 @@ func (j *journal) describe(row *wire.SessionRow) *storedFields {
 	for _, t := range row.GetTimers() {
 		switch id, state := t.GetId(), t.GetState(); {
 		case id.IsTask():
-			s.Tasks = append(s.Tasks, j.describeTask(t))
+			s.Tasks = append(s.Tasks, rec.describeTask(t))
 		case id.BelongsToApp() && !id.IsStream():
 			s.Alarms = append(s.Alarms, alarm{
 				Name: id.GetName(), Key: id.GetKey(), Input: t.GetPayload(),
-				DueUS: int64(t.GetDueUs() - j.beganUS), EveryUS: state.GetEveryUs(),
+				DueUS: int64(t.GetDueUs() - rec.beganUS), EveryUS: state.GetEveryUs(),
 			})
 		}
 	}
@@ -331,7 +331,7 @@ func (j *journal) describe(row *wire.SessionRow) *storedFields {
 	return s
 }
 
-func (j *journal) describeTask(t *wire.Timer) task {
+func (rec *recorder) describeTask(t *wire.Timer) task {
 	state := t.GetState()
 	described := task{
 		Name: taskName(t.GetId()), Key: t.GetId().GetKey(), Input: t.GetPayload(),
@@ -339,7 +339,7 @@ func (j *journal) describeTask(t *wire.Timer) task {
 	}
 	if isWaiting(t) {
 		described.WaitsFor = wire.StepName(state.GetWaiting())
-		described.DueUS = int64(t.GetDueUs() - j.beganUS)
+		described.DueUS = int64(t.GetDueUs() - rec.beganUS)
 	}
 	if t.IsHeld() {
 		described.Held = state.GetKept().GetError().GetMessage()

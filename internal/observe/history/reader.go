@@ -1,4 +1,4 @@
-package journal
+package history
 
 import (
 	"cmp"
@@ -25,25 +25,25 @@ const (
 	sessionsMax     = 100
 )
 
-var callExcerpt = peer.Method[excerptRequest, excerpt]{Name: "node.journal", ServedBy: peer.AnyNode}
+var callExcerpt = peer.Method[excerptRequest, excerpt]{Name: "node.history", ServedBy: peer.AnyNode}
 
 var measures = map[string]meter.Measure{admin.ByCalls: meter.ByCalls, admin.ByTime: meter.ByTime, admin.ByBytes: meter.ByBytes}
 
-// Reader merges the journals of the nodes of this node's cell.
+// Reader merges the histories of the nodes of this node's cell.
 type Reader struct {
-	local  *Journal
+	local  *History
 	roster *roster.Roster
 	nodes  func() []*wire.WorkerRow
 }
 
 // NewReader returns a Reader, and serves local to the Readers of other nodes.
-func NewReader(local *Journal, nodes *roster.Roster, services *peer.Services) *Reader {
+func NewReader(local *History, nodes *roster.Roster, services *peer.Services) *Reader {
 	r := &Reader{local, nodes, nodes.Workers}
 	callExcerpt.Register(services, r.readExcerpt)
 	return r
 }
 
-// OfAllCells returns a Reader that merges the journals of the nodes of all cells.
+// OfAllCells returns a Reader that merges the histories of the nodes of all cells.
 func (r *Reader) OfAllCells() *Reader { return &Reader{r.local, r.roster, r.roster.WorkersOfAllCells} }
 
 // readExcerpt returns this node's excerpt. With several cells it adds the owners, which the caller may not know.

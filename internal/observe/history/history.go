@@ -1,7 +1,7 @@
-// Package journal keeps a node's recent history in its data directory: the figures of package meter
-// for each interval, restarts and failovers. [Reader] merges the journals of all nodes for the admin
-// methods Top and Report. A journal is not replicated, and a node that cannot write it keeps serving.
-package journal
+// Package history keeps a node's recent history in its data directory: the figures of package meter
+// for each interval, restarts and failovers. [Reader] merges the histories of all nodes for the admin
+// methods Top and Report. A history is not replicated, and a node that cannot write it keeps serving.
+package history
 
 import (
 	"context"
@@ -30,7 +30,7 @@ const (
 	eventBytesMax = 2 << 20
 )
 
-// Config holds the dependencies of a Journal. All fields are required.
+// Config holds the dependencies of a History. All fields are required.
 type Config struct {
 	Dir           string // the node's data directory
 	Name, Version string // of this node
@@ -53,7 +53,7 @@ type interval struct {
 // Stop describes how a node stopped.
 type Stop struct {
 	SessionsLeft int    `json:"sessions_left"`
-	CutOff       int    `json:"cut_off"` // Journal.Close sets it
+	CutOff       int    `json:"cut_off"` // History.Close sets it
 	Reason       string `json:"reason"`  // empty if the node stopped as planned
 }
 
@@ -65,8 +65,8 @@ type event struct {
 	Disruptions *meter.Disruptions `json:"disruptions,omitempty"`
 }
 
-// Journal is one node's journal. It is safe for concurrent use.
-type Journal struct {
+// History is one node's record of its load, restarts and failovers. It is safe for concurrent use.
+type History struct {
 	cfg       Config
 	failures  atomic.Uint64
 	failovers failoverTracker
@@ -79,25 +79,25 @@ type Journal struct {
 	failing bool      // the latest write failed
 }
 
-// New returns a Journal, which writes nothing before Start.
-func New(cfg Config) *Journal {
-	return &Journal{
+// New returns a History, which writes nothing before Start.
+func New(cfg Config) *History {
+	return &History{
 		cfg:    cfg,
-		load:   file[interval]{filepath.Join(cfg.Dir, "load.journal"), loadBytesMax},
-		events: file[event]{filepath.Join(cfg.Dir, "events.journal"), eventBytesMax},
+		load:   file[interval]{filepath.Join(cfg.Dir, "load.history"), loadBytesMax},
+		events: file[event]{filepath.Join(cfg.Dir, "events.history"), eventBytesMax},
 	}
 }
 
-func (j *Journal) now() time.Time { return j.cfg.Clock.Wall().UTC() }
+func (h *History) now() time.Time { return h.cfg.Clock.Wall().UTC() }
 
 // Start records that the node has begun to serve, and how its former process ended.
-func (j *Journal) Start() {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.began = j.now()
-	at, last, err := j.load.last()
-	j.checkError(err)
-	r := admin.Restart{Node: j.cfg.Name, StoppedAt: at, StartedAt: j.began, FromVersion: last.Version, Version: j.cfg.Version}
+func (h *History) Start() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.began = h.now()
+	at, last, err := h.load.last()
+	h.checkError(err)
+	r := admin.Restart{Node: h.cfg.Name, StoppedAt: at, StartedAt: h.began, FromVersion: last.Version, Version: h.cfg.Version}
 	switch stop := last.Stop; {
 	case at.IsZero():
 		r.Stop = admin.StopNone
@@ -108,84 +108,84 @@ func (j *Journal) Start() {
 	default:
 		r.Stop, r.SessionsLeft, r.CutOff, r.Reason = admin.StopForced, stop.SessionsLeft, stop.CutOff, stop.Reason
 	}
-	j.checkError(j.events.append(j.began, event{Restart: &r}))
-	j.endInterval(nil) // from here on a crash is recognized
+	h.checkError(h.events.append(h.began, event{Restart: &r}))
+	h.endInterval(nil) // from here on a crash is recognized
 }
 
-// Run writes the journal until ctx ends. Call it after Start.
-func (j *Journal) Run(ctx context.Context) {
-	for n := 1; env.Sleep(ctx, j.cfg.Clock, failoverPoll) == nil; n++ {
-		j.mu.Lock()
-		j.writeFailovers()
+// Run writes the history until ctx ends. Call it after Start.
+func (h *History) Run(ctx context.Context) {
+	for n := 1; env.Sleep(ctx, h.cfg.Clock, failoverPoll) == nil; n++ {
+		h.mu.Lock()
+		h.writeFailovers()
 		if n%int(intervalLength/failoverPoll) == 0 {
-			j.endInterval(nil)
+			h.endInterval(nil)
 		}
-		j.mu.Unlock()
+		h.mu.Unlock()
 	}
 }
 
 // Close writes the last interval, and how the node stopped. Later calls, and a call without Start,
 // do nothing.
-func (j *Journal) Close(stop Stop) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	_, totals := j.cfg.Meter.Totals()
+func (h *History) Close(stop Stop) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	_, totals := h.cfg.Meter.Totals()
 	stop.CutOff = int(totals.CutOffCounts[meter.Shutdown])
-	j.writeFailovers()
-	j.endInterval(&stop)
-	j.began = time.Time{}
+	h.writeFailovers()
+	h.endInterval(&stop)
+	h.began = time.Time{}
 }
 
-// endInterval writes the meter's current interval. j.mu is held.
-func (j *Journal) endInterval(stop *Stop) {
-	if j.began.IsZero() {
+// endInterval writes the meter's current interval. h.mu is held.
+func (h *History) endInterval(stop *Stop) {
+	if h.began.IsZero() {
 		return
 	}
-	now := j.now()
-	load, disruptions := j.cfg.Meter.EndInterval()
+	now := h.now()
+	load, disruptions := h.cfg.Meter.EndInterval()
 	var calls uint64
 	for _, m := range load.Methods {
 		calls += m.Times.Count()
 	}
-	j.callRate.Store(math.Float64bits(float64(calls) / max(now.Sub(j.began), intervalLength).Seconds()))
+	h.callRate.Store(math.Float64bits(float64(calls) / max(now.Sub(h.began), intervalLength).Seconds()))
 	load.KeepHottest(intervalSessions)
 	if !disruptions.IsEmpty() {
-		j.checkError(j.events.append(now, event{Disruptions: &disruptions}))
+		h.checkError(h.events.append(now, event{Disruptions: &disruptions}))
 	}
-	j.checkError(j.load.append(now, interval{Began: j.began, Version: j.cfg.Version, Load: load, Stop: stop}))
-	j.began = now
+	h.checkError(h.load.append(now, interval{Began: h.began, Version: h.cfg.Version, Load: load, Stop: stop}))
+	h.began = now
 }
 
 // CallsPerSecond returns the rate at which handlers ran in the last interval. It does not wait for the disk.
-func (j *Journal) CallsPerSecond() float64 { return math.Float64frombits(j.callRate.Load()) }
+func (h *History) CallsPerSecond() float64 { return math.Float64frombits(h.callRate.Load()) }
 
-// writeFailovers writes the failovers that are new or have changed. j.mu is held.
-func (j *Journal) writeFailovers() {
-	if j.began.IsZero() {
+// writeFailovers writes the failovers that are new or have changed. h.mu is held.
+func (h *History) writeFailovers() {
+	if h.began.IsZero() {
 		return
 	}
-	for _, f := range j.failovers.update(j.cfg.Failovers()) {
-		j.checkError(j.events.append(j.now(), event{Failover: &f}))
+	for _, f := range h.failovers.update(h.cfg.Failovers()) {
+		h.checkError(h.events.append(h.now(), event{Failover: &f}))
 	}
 }
 
 // checkError counts a failed file operation, and logs it unless the former operation failed too.
-// j.mu is held.
-func (j *Journal) checkError(err error) {
+// h.mu is held.
+func (h *History) checkError(err error) {
 	if err != nil {
-		j.failures.Add(1)
-		if !j.failing {
-			j.cfg.Log.Warn("cannot use the journal: `baton top` and `baton report` will lack records of this node", "err", err)
+		h.failures.Add(1)
+		if !h.failing {
+			h.cfg.Log.Warn("cannot use the history: `baton top` and `baton report` will lack records of this node", "err", err)
 		}
 	}
-	j.failing = err != nil
+	h.failing = err != nil
 }
 
-// Stats holds a Journal's counters since the node's start.
+// Stats holds a History's counters since the node's start.
 type Stats struct {
 	Failures  uint64              // failed reads and writes of the files
 	Failovers histogram.Durations // durations of the failovers that this node handled
 }
 
 // Stats returns the counters. It does not wait for the disk.
-func (j *Journal) Stats() Stats { return Stats{j.failures.Load(), j.failovers.durations()} }
+func (h *History) Stats() Stats { return Stats{h.failures.Load(), h.failovers.durations()} }

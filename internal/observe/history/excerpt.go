@@ -1,4 +1,4 @@
-package journal
+package history
 
 import (
 	"time"
@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// excerptRequest selects the latest part of a journal. It has a duration instead of a time,
+// excerptRequest selects the latest part of a history. It has a duration instead of a time,
 // because the clocks of nodes may differ.
 type excerptRequest struct {
 	Since  time.Duration `json:"since"`
@@ -16,7 +16,7 @@ type excerptRequest struct {
 	Steps  int           `json:"steps"`  // of the timeline
 }
 
-// excerpt is the sum of a part of one node's journal.
+// excerpt is the sum of a part of one node's history.
 type excerpt struct {
 	Node        string              `json:"node"`
 	Covered     time.Duration       `json:"covered"` // since the beginning of the first interval
@@ -30,41 +30,41 @@ type excerpt struct {
 }
 
 // readExcerpt sums the requested records and the current interval.
-func (j *Journal) readExcerpt(req excerptRequest) (excerpt, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	now := j.now()
-	e, since := excerpt{Node: j.cfg.Name, Failovers: map[uint64]failover{}}, now.Add(-req.Since)
-	load, disruptions := j.cfg.Meter.Interval()
+func (h *History) readExcerpt(req excerptRequest) (excerpt, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := h.now()
+	e, since := excerpt{Node: h.cfg.Name, Failovers: map[uint64]failover{}}, now.Add(-req.Since)
+	load, disruptions := h.cfg.Meter.Interval()
 	e.Timeline = make(timeline, req.Steps)
 	e.Load = load
-	if !j.began.IsZero() {
-		e.Covered = now.Sub(j.began)
+	if !h.began.IsZero() {
+		e.Covered = now.Sub(h.began)
 		e.Timeline.addInterval(req.Since, e.Covered, 0, load)
 	}
 	var err error
-	e.Truncated, err = j.load.read(since, func(ended time.Time, i interval) {
+	e.Truncated, err = h.load.read(since, func(ended time.Time, i interval) {
 		e.Load.Add(i.Load)
 		e.Timeline.addInterval(req.Since, now.Sub(i.Began), now.Sub(ended), i.Load)
 		e.Covered = max(e.Covered, now.Sub(i.Began))
 	})
 	e.Load.KeepHottest(sessionsMax)
 	if err == nil && req.Events {
-		j.writeFailovers()
-		err = j.readEvents(since, &e)
+		h.writeFailovers()
+		err = h.readEvents(since, &e)
 		e.Disruptions.Add(disruptions)
 		e.Disruptions.CutOffs = latest(e.Disruptions.CutOffs, admin.ReportListMax)
 	}
 	if err != nil {
-		j.checkError(err)
-		return excerpt{}, wire.Errorf(wire.Code_INTERNAL, "cannot read the journal: %w", err)
+		h.checkError(err)
+		return excerpt{}, wire.Errorf(wire.Code_INTERNAL, "cannot read the history: %w", err)
 	}
 	return e, nil
 }
 
-// readEvents adds the events from since on to e. j.mu is held.
-func (j *Journal) readEvents(since time.Time, e *excerpt) error {
-	truncated, err := j.events.read(since, func(_ time.Time, ev event) {
+// readEvents adds the events from since on to e. h.mu is held.
+func (h *History) readEvents(since time.Time, e *excerpt) error {
+	truncated, err := h.events.read(since, func(_ time.Time, ev event) {
 		switch {
 		case ev.Restart != nil:
 			e.Restarts = append(e.Restarts, *ev.Restart)

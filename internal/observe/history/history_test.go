@@ -1,4 +1,4 @@
-package journal
+package history
 
 import (
 	"log/slog"
@@ -41,43 +41,43 @@ func TestFileIsBoundedAndSkipsDamage(t *testing.T) {
 	}
 }
 
-func startJournal(dir, version string, failovers *[]admin.Failover) *Journal {
-	j := New(Config{
+func startHistory(dir, version string, failovers *[]admin.Failover) *History {
+	h := New(Config{
 		Dir: dir, Name: "n1", Version: version, Meter: meter.New(), Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
 		Failovers: func() []admin.Failover { return *failovers },
 	})
-	j.Start()
-	return j
+	h.Start()
+	return h
 }
 
-func reportOf(t *testing.T, since time.Duration, journals ...*Journal) admin.Report {
+func reportOf(t *testing.T, since time.Duration, histories ...*History) admin.Report {
 	var excerpts []excerpt
-	for _, j := range journals {
-		e, err := j.readExcerpt(excerptRequest{Since: since, Events: true})
+	for _, h := range histories {
+		e, err := h.readExcerpt(excerptRequest{Since: since, Events: true})
 		rig.Must(t, err)
 		excerpts = append(excerpts, e)
 	}
 	return mergeReport(excerpts)
 }
 
-func TestJournalOutlivesProcesses(t *testing.T) {
+func TestHistoryOutlivesProcesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, none := t.TempDir(), new([]admin.Failover)
 		run := meter.Run{Session: "s", Method: "add", Known: true}
-		j := startJournal(dir, "v1", none)
-		j.cfg.Meter.RecordRun(run)
-		j.Close(Stop{})
+		h := startHistory(dir, "v1", none)
+		h.cfg.Meter.RecordRun(run)
+		h.Close(Stop{})
 		time.Sleep(time.Hour)
 
-		j = startJournal(dir, "v2", none)
-		j.cfg.Meter.RecordRun(run)
-		j.cfg.Meter.RecordCutOff(meter.CutOff{Session: "s", Why: meter.Shutdown})
-		j.Close(Stop{})
-		startJournal(dir, "v3", none) // crashes
-		j = startJournal(dir, "v3", none)
-		j.cfg.Meter.RecordRun(run)
+		h = startHistory(dir, "v2", none)
+		h.cfg.Meter.RecordRun(run)
+		h.cfg.Meter.RecordCutOff(meter.CutOff{Session: "s", Why: meter.Shutdown})
+		h.Close(Stop{})
+		startHistory(dir, "v3", none) // crashes
+		h = startHistory(dir, "v3", none)
+		h.cfg.Meter.RecordRun(run)
 
-		r := reportOf(t, 2*time.Hour, j)
+		r := reportOf(t, 2*time.Hour, h)
 		var stops []string
 		for _, restart := range r.Restarts {
 			stops = append(stops, restart.FromVersion+" "+restart.Stop)
@@ -86,7 +86,7 @@ func TestJournalOutlivesProcesses(t *testing.T) {
 			len(r.CutOff) != 1 {
 			t.Errorf("%+v", r)
 		}
-		if r := reportOf(t, time.Minute, j); len(r.Restarts) != 3 || r.Calls != 2 {
+		if r := reportOf(t, time.Minute, h); len(r.Restarts) != 3 || r.Calls != 2 {
 			t.Errorf("the last minute: %+v", r)
 		}
 	})
@@ -96,7 +96,7 @@ func TestFailoverOfTwoLeadersIsReportedOnce(t *testing.T) {
 	lost := time.Now()
 	first := []admin.Failover{{Incarnation: 6}, {Incarnation: 7, LostAt: lost, AssignedAt: lost.Add(time.Second), Sessions: 1}}
 	second := []admin.Failover{{Incarnation: 7, LostAt: lost.Add(3 * time.Second), AssignedAt: lost.Add(3 * time.Second), Sessions: 4}}
-	a, b := startJournal(t.TempDir(), "v1", &first), startJournal(t.TempDir(), "v1", &second)
+	a, b := startHistory(t.TempDir(), "v1", &first), startHistory(t.TempDir(), "v1", &second)
 	reportOf(t, time.Hour, a)
 	first[1].Sessions = 2
 	f := reportOf(t, time.Hour, a, b).Failovers
@@ -106,7 +106,7 @@ func TestFailoverOfTwoLeadersIsReportedOnce(t *testing.T) {
 }
 
 func TestFailedWritesAreCounted(t *testing.T) {
-	if j := startJournal(filepath.Join(t.TempDir(), "missing"), "v1", new([]admin.Failover)); j.Stats().Failures == 0 {
+	if h := startHistory(filepath.Join(t.TempDir(), "missing"), "v1", new([]admin.Failover)); h.Stats().Failures == 0 {
 		t.Error("no failure")
 	}
 }
@@ -115,7 +115,7 @@ func TestFailedWritesAreCounted(t *testing.T) {
 // TestForgetAlarmNames: no name of an alarm stays in the files or reaches them later, and the runs still count.
 func TestForgetAlarmNames(t *testing.T) {
 	m := meter.New()
-	j := New(
+	h := New(
 		Config{
 			Dir:       t.TempDir(),
 			Meter:     m,
@@ -125,12 +125,12 @@ func TestForgetAlarmNames(t *testing.T) {
 		},
 	)
 	m.RecordRun(meter.Run{Session: "open", Kind: meter.Alarm, Method: "remind ada", Known: true})
-	j.Start()
+	h.Start()
 	m.RecordRun(meter.Run{Session: "open", Kind: meter.Alarm, Method: "remind bob", Known: true})
 	m.RecordCutOff(meter.CutOff{Session: "open", Method: meter.Method{Kind: "alarm", Name: "remind eve"}, Why: meter.Shutdown})
-	rig.Must(t, j.Erase(1, func(string) bool { return true }))
-	j.Close(Stop{})
-	for path, others := range map[string]int{j.load.path: 2, j.events.path: 1} {
+	rig.Must(t, h.Erase(1, func(string) bool { return true }))
+	h.Close(Stop{})
+	for path, others := range map[string]int{h.load.path: 2, h.events.path: 1} {
 		content, err := os.ReadFile(path)
 		rig.Must(t, err)
 		if strings.Contains(string(content), "remind") || strings.Count(string(content), "alarm "+meter.Other) != others {
@@ -141,26 +141,26 @@ func TestForgetAlarmNames(t *testing.T) {
 
 func TestForgetSessions(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
-	j := New(Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
+	h := New(Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
 	rig.Must(
 		t,
-		j.load.append(now, interval{Load: meter.Load{Sessions: map[string]meter.SessionLoad{"ended": {Calls: 1}, "open": {Calls: 2}}}}),
+		h.load.append(now, interval{Load: meter.Load{Sessions: map[string]meter.SessionLoad{"ended": {Calls: 1}, "open": {Calls: 2}}}}),
 	)
-	rig.Must(t, os.Rename(j.load.path, j.load.olderPath()))
-	rig.Must(t, j.events.append(now, event{Disruptions: &meter.Disruptions{
+	rig.Must(t, os.Rename(h.load.path, h.load.olderPath()))
+	rig.Must(t, h.events.append(now, event{Disruptions: &meter.Disruptions{
 		CutOffs: []meter.CutOff{{Session: "ended", Identity: "ended user"}, {Session: "open"}},
 		Pauses:  []meter.Pause{{Session: "ended"}},
 	}}))
-	rig.Must(t, j.Erase(1, func(id string) bool { return id == "open" }))
-	rig.Must(t, j.Erase(1, func(string) bool { return false })) // as after a restart
-	for _, path := range []string{j.load.olderPath(), j.events.path} {
+	rig.Must(t, h.Erase(1, func(id string) bool { return id == "open" }))
+	rig.Must(t, h.Erase(1, func(string) bool { return false })) // as after a restart
+	for _, path := range []string{h.load.olderPath(), h.events.path} {
 		content, err := os.ReadFile(path)
 		rig.Must(t, err)
 		if strings.Contains(string(content), "ended") || !strings.Contains(string(content), `"open"`) {
 			t.Errorf("%s has %s", path, content)
 		}
 	}
-	if at, _, err := j.load.last(); err != nil || at.UnixMicro() != now.UnixMicro() {
+	if at, _, err := h.load.last(); err != nil || at.UnixMicro() != now.UnixMicro() {
 		t.Errorf("the last record is of %v (%v)", at, err)
 	}
 }

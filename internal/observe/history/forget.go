@@ -1,4 +1,4 @@
-package journal
+package history
 
 import (
 	"bytes"
@@ -15,26 +15,26 @@ import (
 )
 
 // erasedName is the file with the mark of the last erasure.
-const erasedName = "journal.erased"
+const erasedName = "history.erased"
 
 // Erase removes the ids and the users of ended sessions from the files (P10). It also removes the names of all alarms,
 // which an application may compute from a user's data. The counts stay. Erase does nothing if the last erasure had the
 // same mark, so that a restart keeps the names that a report on it needs.
-func (j *Journal) Erase(mark uint64, exists func(session string) bool) error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	path, text := filepath.Join(j.cfg.Dir, erasedName), fmt.Appendln(nil, mark)
+func (h *History) Erase(mark uint64, exists func(session string) bool) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	path, text := filepath.Join(h.cfg.Dir, erasedName), fmt.Appendln(nil, mark)
 	if last, err := os.ReadFile(path); err == nil && bytes.Equal(last, text) {
 		return nil
 	}
-	j.endInterval(nil) // or the meter's names would reach the files afterwards
-	if err := j.forgetNames(exists); err != nil {
-		return fmt.Errorf("the journal cannot be erased: %w", err)
+	h.endInterval(nil) // or the meter's names would reach the files afterwards
+	if err := h.forgetNames(exists); err != nil {
+		return fmt.Errorf("the history cannot be erased: %w", err)
 	}
 	return os.WriteFile(path, text, 0o600)
 }
 
-func (j *Journal) forgetNames(exists func(session string) bool) error {
+func (h *History) forgetNames(exists func(session string) bool) error {
 	known := map[string]bool{}
 	hasEnded := func(id string) bool {
 		if _, ok := known[id]; !ok {
@@ -42,12 +42,12 @@ func (j *Journal) forgetNames(exists func(session string) bool) error {
 		}
 		return !known[id]
 	}
-	err := j.load.rewrite(func(i *interval) bool {
+	err := h.load.rewrite(func(i *interval) bool {
 		before := len(i.Load.Sessions)
 		maps.DeleteFunc(i.Load.Sessions, func(id string, _ meter.SessionLoad) bool { return hasEnded(id) })
 		return i.Load.ForgetAlarmNames() || len(i.Load.Sessions) < before
 	})
-	return errors.Join(err, j.events.rewrite(func(e *event) bool {
+	return errors.Join(err, h.events.rewrite(func(e *event) bool {
 		d := e.Disruptions
 		if d == nil {
 			return false

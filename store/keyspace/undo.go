@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// change is an entry in the undo journal of a write. It records one inserted or removed row or, if flushed is set, the
+// change is an entry in the undo log of a write. It records one inserted or removed row or, if flushed is set, the
 // table's contents before a FLUSHALL.
 type change struct {
 	row      row
@@ -28,15 +28,15 @@ type contents struct {
 	quotas []quota
 }
 
-func (t *Table) addToJournal(c change) {
-	if t.journaling {
-		t.journal = append(t.journal, c)
+func (t *Table) addToUndoLog(c change) {
+	if t.recordsUndo {
+		t.undoLog = append(t.undoLog, c)
 	}
 }
 
-// undoJournal reverts the changes in the journal.
-func (t *Table) undoJournal() {
-	for _, c := range slices.Backward(t.journal) {
+// undoChanges reverts the changes in the undo log.
+func (t *Table) undoChanges() {
+	for _, c := range slices.Backward(t.undoLog) {
 		switch {
 		case c.flushed != nil:
 			t.contents = *c.flushed
@@ -57,22 +57,22 @@ func (t *Table) runWrite(c *wire.KeyWrite, now uint64, spare int64) *wire.KeyAns
 		return e.refuseAll(c.GetOps(), wire.Code_BUDGET_EXCEEDED)
 	}
 	events := len(t.events)
-	t.journaling = true
+	t.recordsUndo = true
 	a := e.runOps(c.GetOps())
-	t.journaling = false
+	t.recordsUndo = false
 	if slices.ContainsFunc(a.GetReplies(), func(r *wire.KeyReply) bool { return r.GetCode() == wire.Code_BUDGET_EXCEEDED }) {
 		a = e.refuseAll(c.GetOps(), wire.Code_BUDGET_EXCEEDED)
 	}
 	switch {
-	case len(t.journal) == 0 && len(t.events) == events:
+	case len(t.undoLog) == 0 && len(t.events) == events:
 	case RefusedForCost(a.GetReplies()) || a.GetReplies()[0].GetCode() == wire.Code_BUDGET_EXCEEDED:
-		t.undoJournal()
+		t.undoChanges()
 		t.events = t.events[:events]
-	case len(t.journal)+len(e.removed) > 0:
+	case len(t.undoLog)+len(e.removed) > 0:
 		e.commitRevision()
 	}
-	clear(t.journal)
-	t.journal = t.journal[:0]
+	clear(t.undoLog)
+	t.undoLog = t.undoLog[:0]
 	return a
 }
 
