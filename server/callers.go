@@ -21,7 +21,7 @@ const UserRateDefault = 2 << 20
 func (n *Node) openGate(context.Context) error {
 	unauthenticated, users := n.cfg.memory().ClientLimits(env.FileLimit())
 	n.budget = connlimit.NewBudget(connlimit.Config{Unauthenticated: unauthenticated, Users: users, Clock: n.cfg.Clock, Log: n.cfg.Log})
-	n.gate = admission.NewGate(admission.Config{
+	n.gate = admission.NewCallerGate(admission.Config{
 		UserRate: n.cfg.UserRate, Tuning: n.tuning(), View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log,
 	})
 	n.callers = access.NewCallers(access.CallersConfig{

@@ -19,7 +19,7 @@ const dashboardTimeout = 10 * time.Second
 func newDashboard(
 	o *operator.Operator,
 	findToken func(hash []byte) (*wire.APIToken, error),
-	gate *admission.Gate,
+	gate *admission.CallerGate,
 	log *slog.Logger,
 ) http.Handler {
 	return dashboard.Handler(dashboard.RequireToken(dashboard.API(operator.NewViewer(o), dashboardTimeout), findToken, gate, log))

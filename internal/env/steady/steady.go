@@ -17,8 +17,8 @@ import (
 // that, further lines are dropped until the write returns.
 const writeTimeout = time.Second
 
-// gate serializes writes, and drops lines while a write hangs.
-type gate struct {
+// writeGate serializes writes, and drops lines while a write hangs.
+type writeGate struct {
 	mu   sync.Mutex
 	hung chan struct{} // closed when the hung write returns; nil if there is none
 	lost int           // lines dropped since the last write
@@ -27,7 +27,7 @@ type gate struct {
 // runWrite calls write on a new goroutine, and waits for at most writeTimeout.
 // write gets the number of lines that were dropped before it. While an earlier
 // write hangs, runWrite drops the line.
-func (g *gate) runWrite(write func(lost int)) {
+func (g *writeGate) runWrite(write func(lost int)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	select {
@@ -56,7 +56,7 @@ func (g *gate) runWrite(write func(lost int)) {
 
 type writer struct {
 	to   io.Writer
-	gate gate
+	gate writeGate
 }
 
 // Writer returns a writer to w that neither hangs nor fails.
@@ -70,7 +70,7 @@ func (w *writer) Write(b []byte) (int, error) {
 
 type handler struct {
 	slog.Handler
-	gate *gate
+	gate *writeGate
 }
 
 // Handler returns a handler that passes records to h, and drops them while h
@@ -79,7 +79,7 @@ func Handler(h slog.Handler) slog.Handler {
 	if _, ok := h.(handler); ok {
 		return h
 	}
-	return handler{h, &gate{}}
+	return handler{h, &writeGate{}}
 }
 
 func (h handler) Handle(ctx context.Context, r slog.Record) error {

@@ -59,7 +59,7 @@ type Config struct {
 	NodeID   string
 	Sessions *backend.Caller
 	Views    *Views
-	Gate     *admission.Gate
+	Gate     *admission.CallerGate
 	// Authorize checks the credentials of a client that has no API token.
 	Authorize func(context.Context, Client) (ingress.Admission, error)
 	Signer    Signer

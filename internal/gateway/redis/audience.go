@@ -143,7 +143,7 @@ func (all *audiences) countReceivers(publisher *user, channel string) (n int) {
 
 // runPacedMatch runs fn, which matches subscription patterns, and charges its work to the
 // pacer p.
-func (u *user) runPacedMatch(p *pacer, work int, fn func()) {
+func (u *user) runPacedMatch(p *cpuPacer, work int, fn func()) {
 	if work > cheapWork {
 		u.matchers <- struct{}{}
 		defer func() { <-u.matchers }()

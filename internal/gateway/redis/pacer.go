@@ -41,15 +41,15 @@ const (
 func pauseFactor() uint64      { return uint64(max(64/runtime.GOMAXPROCS(0), 4)) }
 func localPauseFactor() uint64 { return uint64(max(24/runtime.GOMAXPROCS(0), 1)) }
 
-// pacer limits a user's share of CPU time: each piece of work adds a pause, and later work
+// cpuPacer limits a user's share of CPU time: each piece of work adds a pause, and later work
 // waits until the pauses have passed.
-type pacer struct {
+type cpuPacer struct {
 	mu   sync.Mutex
 	next time.Time // earliest start of further work
 }
 
 // addPause delays later work by a pause.
-func (p *pacer) addPause(pause time.Duration) {
+func (p *cpuPacer) addPause(pause time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if earliest := time.Now().Add(-pauseCredit); p.next.Before(earliest) {
@@ -59,14 +59,14 @@ func (p *pacer) addPause(pause time.Duration) {
 }
 
 // remainingPause returns how long work has to wait now.
-func (p *pacer) remainingPause() time.Duration {
+func (p *cpuPacer) remainingPause() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return max(time.Until(p.next), 0)
 }
 
 // wait returns when the pauses so far have passed, or ctx has ended.
-func (p *pacer) wait(ctx context.Context) {
+func (p *cpuPacer) wait(ctx context.Context) {
 	delay := p.remainingPause()
 	if delay == 0 {
 		return
@@ -79,22 +79,22 @@ func (p *pacer) wait(ctx context.Context) {
 	}
 }
 
-// gate admits a user's requests to the cluster in the order of their arrival. It bounds their work
+// workGate admits a user's requests to the cluster in the order of their arrival. It bounds their work
 // in flight, and paces them by the work that earlier requests took.
-type gate struct {
-	pacer
+type workGate struct {
+	cpuPacer
 	window *semaphore.Weighted
 	// excess is the ratio of actual to expected work in recent requests, in sixteenths. It rises
 	// immediately and decays slowly.
 	excess atomic.Uint64
 }
 
-func newGate() *gate { return &gate{window: semaphore.NewWeighted(wideWindow)} }
+func newWorkGate() *workGate { return &workGate{window: semaphore.NewWeighted(wideWindow)} }
 
 // permit allows one request to be sent. Until it is released, its work counts towards the
 // gate's limit on work in flight.
 type permit struct {
-	gate      *gate
+	gate      *workGate
 	expected  uint64 // the expected work
 	weight    int64
 	contended bool
@@ -102,7 +102,7 @@ type permit struct {
 
 // acquirePermit waits until a request with the given work may be sent. It fails if too much
 // other work is still in flight at the deadline.
-func (g *gate) acquirePermit(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
+func (g *workGate) acquirePermit(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
 	weight := max(work, work*g.excess.Load()/16)
 	if contended {
 		weight *= wideWindow / narrowWindow

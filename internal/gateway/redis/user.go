@@ -16,11 +16,11 @@ type user struct {
 
 	// light and heavy admit its requests to the cluster. They are separate, so that ordinary
 	// requests do not wait for the pause behind an expensive request.
-	light, heavy *gate
+	light, heavy *workGate
 	// commands paces the gateway's own work for the user's commands, and deliveries the work for its
 	// subscribers. processors bounds its concurrent scripts, and matchers its concurrent long
 	// pattern matches, which scripts may wait for.
-	commands, deliveries pacer
+	commands, deliveries cpuPacer
 	processors, matchers chan struct{}
 
 	scripts  scripts
@@ -40,8 +40,8 @@ func newUser(s *Server, prefix string) *user {
 	u := &user{
 		s:          s,
 		prefix:     prefix,
-		light:      newGate(),
-		heavy:      newGate(),
+		light:      newWorkGate(),
+		heavy:      newWorkGate(),
 		processors: make(chan struct{}, half),
 		matchers:   make(chan struct{}, half),
 	}
@@ -72,7 +72,7 @@ func (u *user) isPaced() bool {
 
 // chargeWorkAndWait accounts for work of the gateway itself, and waits if the user is ahead of
 // its share.
-func (u *user) chargeWorkAndWait(p *pacer, work int) {
+func (u *user) chargeWorkAndWait(p *cpuPacer, work int) {
 	if work > 0 && u.othersAreWriting() {
 		p.addPause(min(time.Duration(uint64(work)*localPauseFactor()), pauseMax))
 		if delay := p.remainingPause(); delay > 0 {

@@ -190,7 +190,7 @@ func (b *bencher) runClients(ctx context.Context) time.Duration {
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
-			b.runClient(ctx, s, begun, end, NewPacer(begun, b.Rate, len(b.sessions), i), rand.New(rand.NewPCG(b.Seed, uint64(i))))
+			b.runClient(ctx, s, begun, end, NewCallPacer(begun, b.Rate, len(b.sessions), i), rand.New(rand.NewPCG(b.Seed, uint64(i))))
 		}()
 	}
 	wg.Wait()
@@ -198,7 +198,7 @@ func (b *bencher) runClients(ctx context.Context) time.Duration {
 }
 
 // runClient calls one session, one call at a time, until end, and records the latencies.
-func (b *bencher) runClient(ctx context.Context, s *baton.Session, begun, end time.Time, pace Pacer, rng *rand.Rand) {
+func (b *bencher) runClient(ctx context.Context, s *baton.Session, begun, end time.Time, pace CallPacer, rng *rand.Rand) {
 	hist := hdrhistogram.New(latencyMinUS, latencyMaxUS, latencyDigits)
 	var failed, version, leased int64
 	minute := 0

@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// Pacer schedules the calls of one of several clients, so that together they call at a fixed rate.
+// CallPacer schedules the calls of one of several clients, so that together they call at a fixed rate.
 // A client that is behind schedule calls at once, and the delay counts as latency.
-type Pacer struct {
+type CallPacer struct {
 	due   time.Time
 	every time.Duration // interval between this client's calls; 0 means no pacing
 }
 
-// NewPacer returns the pacer for client i of n, which together make target calls per second from
+// NewCallPacer returns the pacer for client i of n, which together make target calls per second from
 // begun on. A target of 0 means unlimited.
-func NewPacer(begun time.Time, target, n, i int) Pacer {
+func NewCallPacer(begun time.Time, target, n, i int) CallPacer {
 	if target <= 0 {
-		return Pacer{}
+		return CallPacer{}
 	}
-	return Pacer{
+	return CallPacer{
 		due:   begun.Add(time.Second * time.Duration(i) / time.Duration(target)),
 		every: time.Second * time.Duration(n) / time.Duration(target),
 	}
@@ -26,7 +26,7 @@ func NewPacer(begun time.Time, target, n, i int) Pacer {
 
 // Next blocks until the next call is due, and returns the time at which it was due. ok is false if
 // end is reached or ctx ends first.
-func (p *Pacer) Next(ctx context.Context, end time.Time) (due time.Time, ok bool) {
+func (p *CallPacer) Next(ctx context.Context, end time.Time) (due time.Time, ok bool) {
 	if p.every == 0 {
 		due = time.Now()
 		return due, due.Before(end) && ctx.Err() == nil

@@ -16,7 +16,7 @@ func TestPacerKeepsTheRate(t *testing.T) {
 		end := begun.Add(2 * time.Second)
 		calls := map[time.Duration]int{}
 		for i := range clients {
-			p := NewPacer(begun, target, clients, i)
+			p := NewCallPacer(begun, target, clients, i)
 			for k := 0; ; k++ {
 				due, ok := p.Next(t.Context(), end)
 				if !ok {
@@ -41,14 +41,14 @@ func TestPacerKeepsTheRate(t *testing.T) {
 
 func TestPacerWithoutRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPacer(time.Now(), 0, 1, 0)
+		p := NewCallPacer(time.Now(), 0, 1, 0)
 		if due, ok := p.Next(t.Context(), time.Now().Add(1)); !ok || !due.Equal(time.Now()) {
 			t.Error("it waits for something")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		paced := NewPacer(time.Now(), 1, 9, 5)
-		for _, p := range []*Pacer{&p, &paced} {
+		paced := NewCallPacer(time.Now(), 1, 9, 5)
+		for _, p := range []*CallPacer{&p, &paced} {
 			if _, ok := p.Next(ctx, time.Now().Add(time.Hour)); ok {
 				t.Error("it goes on after the context's end")
 			}

@@ -55,27 +55,27 @@ const (
 	nextTimeout = 20 * time.Second
 )
 
-// Gate holds proposals, so that the test can apply, answer or fail each of them.
-type Gate struct {
+// ProposalGate holds proposals, so that the test can apply, answer or fail each of them.
+type ProposalGate struct {
 	log   *Log
 	match Match
 	held  chan *Proposal
 }
 
 // Hold returns a gate for all later proposals that match. No fault applies to them.
-func (l *Log) Hold(match Match) *Gate {
+func (l *Log) Hold(match Match) *ProposalGate {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	g := &Gate{log: l, match: match, held: make(chan *Proposal, heldMax)}
+	g := &ProposalGate{log: l, match: match, held: make(chan *Proposal, heldMax)}
 	l.gates = append(l.gates, g)
 	return g
 }
 
 // Held yields the held proposals in the order of their arrival.
-func (g *Gate) Held() <-chan *Proposal { return g.held }
+func (g *ProposalGate) Held() <-chan *Proposal { return g.held }
 
 // Next waits for a held proposal, and fails the test if none comes.
-func (g *Gate) Next(t testing.TB) *Proposal {
+func (g *ProposalGate) Next(t testing.TB) *Proposal {
 	t.Helper()
 	select {
 	case p := <-g.held:
@@ -87,7 +87,7 @@ func (g *Gate) Next(t testing.TB) *Proposal {
 }
 
 // None fails the test if a proposal is held.
-func (g *Gate) None(t testing.TB) {
+func (g *ProposalGate) None(t testing.TB) {
 	t.Helper()
 	select {
 	case p := <-g.held:
@@ -97,7 +97,7 @@ func (g *Gate) None(t testing.TB) {
 }
 
 // Lift lets later proposals pass. Those that are held stay so.
-func (g *Gate) Lift() {
+func (g *ProposalGate) Lift() {
 	g.log.mu.Lock()
 	defer g.log.mu.Unlock()
 	g.log.gates = without(g.log.gates, g)

@@ -42,7 +42,7 @@ type Log struct {
 	entries   []*wire.Entry // entries[i] has the index i+1
 	leader    *Replica
 	followers []*Replica
-	gates     []*Gate
+	gates     []*ProposalGate
 	faults    []*injection
 	pending   map[*Proposal]bool
 	closed    bool

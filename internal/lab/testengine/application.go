@@ -14,9 +14,9 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// gate holds back alarms and tasks until the test asks for them. To the worker, held work looks like work whose app is
+// timerGate holds back alarms and tasks until the test asks for them. To the worker, held work looks like work whose app is
 // not connected, so the worker tries it again every second.
-type gate struct {
+type timerGate struct {
 	// alarms is the number of alarms that may still run.
 	alarms atomic.Int64
 	// tasks releases all tasks, and workflows those whose wait has timed out.
@@ -26,7 +26,7 @@ type gate struct {
 var errHeld = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the test has not asked for alarms")}
 
 // runAlarm calls run, unless alarms are held.
-func (g *gate) runAlarm(run func() ([]byte, error)) ([]byte, error) {
+func (g *timerGate) runAlarm(run func() ([]byte, error)) ([]byte, error) {
 	if g.alarms.Add(-1) < 0 {
 		g.alarms.Add(1)
 		return nil, errHeld
@@ -57,7 +57,7 @@ func (t gatedTasks) TaskPolicy(session, name string) *handler.TaskPolicy {
 // postponed messages, the method plantMethod, and a record of the errors that a node only logs.
 type application struct {
 	app.Router
-	gate      *gate
+	gate      *timerGate
 	postponed *postponed
 	recorder  *recorder
 }

@@ -26,7 +26,7 @@ type cluster struct {
 	*memcluster.Cluster
 	node      *memcluster.Node
 	pool      *app.Pool
-	gate      *gate
+	gate      *timerGate
 	postponed *postponed
 	recorder  *recorder
 	links     *links
@@ -46,7 +46,7 @@ type cluster struct {
 // newCluster starts a cluster without sessions and apps.
 func newCluster(dropsMessages bool) *cluster {
 	c := &cluster{
-		gate:      &gate{},
+		gate:      &timerGate{},
 		postponed: &postponed{streams: map[string]bool{}},
 		recorder:  newRecorder(),
 		tabs:      map[uint64]*tab{},
@@ -99,7 +99,7 @@ func (c *cluster) newApplication(n *memcluster.Node) memcluster.Application {
 		Self:           memcluster.NodeName(0),
 		Nodes:          func() []app.Node { return nil },
 		View:           view,
-		Gate:           admission.NewGate(admission.Config{View: view, Clock: n.Clock(), Wall: time.Now, Log: log}),
+		Gate:           admission.NewCallerGate(admission.Config{View: view, Clock: n.Clock(), Wall: time.Now, Log: log}),
 		Clock:          c.appsClock,
 		Log:            log,
 		HandlerTimeout: server.HandlerTimeoutDefault,

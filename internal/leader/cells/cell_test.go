@@ -43,7 +43,7 @@ type testNode struct {
 	owner  *wire.Owner
 	addr   string
 	peers  *peer.Peers
-	frozen gate // while it is shut, the node reads nothing
+	frozen readGate // while it is shut, the node reads nothing
 	serves atomic.Bool
 }
 
@@ -208,12 +208,12 @@ func (p pipeNetwork) Dial(_ context.Context, addr string) (net.Conn, error) {
 }
 
 func (pipeNetwork) SecureClient(raw net.Conn, _ *tls.Config) rpcnet.SecureConn {
-	return pipeConn{raw, &gate{}}
+	return pipeConn{raw, &readGate{}}
 }
 
 type pipeConn struct {
 	net.Conn
-	frozen *gate
+	frozen *readGate
 }
 
 func (c pipeConn) Read(b []byte) (int, error) {
@@ -226,18 +226,18 @@ func (pipeConn) HandshakeContext(context.Context) error { return nil }
 func (pipeConn) ConnectionState() tls.ConnectionState   { return tls.ConnectionState{} }
 func (c pipeConn) NetConn() net.Conn                    { return c.Conn }
 
-// gate is open at first.
-type gate struct{ opened atomic.Pointer[chan struct{}] }
+// readGate is open at first.
+type readGate struct{ opened atomic.Pointer[chan struct{}] }
 
-func (g *gate) shut() { g.opened.Store(new(make(chan struct{}))) }
+func (g *readGate) shut() { g.opened.Store(new(make(chan struct{}))) }
 
-func (g *gate) open() {
+func (g *readGate) open() {
 	if ch := g.opened.Swap(nil); ch != nil {
 		close(*ch)
 	}
 }
 
-func (g *gate) pass() {
+func (g *readGate) pass() {
 	if ch := g.opened.Load(); ch != nil {
 		<-*ch
 	}

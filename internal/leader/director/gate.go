@@ -10,11 +10,11 @@ import (
 // waiting for something other than the CPU, such as a handler.
 const slowTransfer = 100 * time.Millisecond
 
-// gate bounds the number of concurrent transfers (SendSession calls), during which a
+// transferGate bounds the number of concurrent transfers (SendSession calls), during which a
 // session is frozen. If many run at once they share the CPU, and every session is
 // paused until all have finished. With few at a time, each is paused only for its own
 // transfer. Only the loop accesses the gate.
-type gate struct {
+type transferGate struct {
 	running map[*move]time.Duration // start times of the running transfers
 	queue   []queuedTransfer
 }
@@ -48,7 +48,7 @@ func (r *run) startTransfers() {
 }
 
 // hasCapacityFor reports whether the transfer of m keeps the frozen sessions within most. A larger batch is frozen on its own.
-func (g *gate) hasCapacityFor(m *move, most int) bool {
+func (g *transferGate) hasCapacityFor(m *move, most int) bool {
 	frozen := m.sessionCount()
 	for other := range g.running {
 		frozen += other.sessionCount()

@@ -36,7 +36,7 @@ type jobs struct {
 	backoff  map[string]backoff
 	avoided  map[string]time.Duration // workers to avoid, and until when
 	starting map[string]bool          // workers with a pending StartJob
-	pacer    pacer
+	pacer    movePacer
 	turn     int
 	busy     int // sessions of the moves that have not pivoted
 	moving   int // those moves

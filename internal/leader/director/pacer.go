@@ -26,14 +26,14 @@ const (
 	rateBurst = 200 * time.Millisecond
 )
 
-// pacer limits the number of sessions that move concurrently (its window), and thereby the size
+// movePacer limits the number of sessions that move concurrently (its window), and thereby the size
 // of batches, so that their pauses stay within a budget.
 //
 // It uses additive increase and multiplicative decrease on the pauses that the sources
 // report, as TCP does on loss (Chiu and Jain, 1989). All jobs share one pacer with the
 // tightest of their budgets, because any job's moves can lengthen a pause. It does no IO. A
 // new director starts again with a window of 1.
-type pacer struct {
+type movePacer struct {
 	budget time.Duration // the allowed pause; 0 means no limit
 	window float64
 	steady bool // a pause has exceeded the target: grow additively from now on
@@ -54,15 +54,15 @@ type pacer struct {
 type stamp struct{ cuts, rounds int }
 
 // setBudget sets the budget; 0 disables pacing.
-func (p *pacer) setBudget(budget time.Duration) {
+func (p *movePacer) setBudget(budget time.Duration) {
 	if budget == p.budget {
 		return
 	}
-	*p = pacer{budget: budget, window: 1, now: stamp{p.now.cuts + 1, p.now.rounds + 1}}
+	*p = movePacer{budget: budget, window: 1, now: stamp{p.now.cuts + 1, p.now.rounds + 1}}
 }
 
 // concurrencyLimit returns how many moves may run at time now.
-func (p *pacer) concurrencyLimit(now time.Duration, most int) int {
+func (p *movePacer) concurrencyLimit(now time.Duration, most int) int {
 	switch {
 	case p.budget == 0:
 		return most
@@ -74,7 +74,7 @@ func (p *pacer) concurrencyLimit(now time.Duration, most int) int {
 
 // recordPause adjusts the limit on concurrent moves to the pause of one move. from is the
 // pacer's stamp when that move began.
-func (p *pacer) recordPause(now, pause time.Duration, from stamp) {
+func (p *movePacer) recordPause(now, pause time.Duration, from stamp) {
 	if p.budget == 0 || pause <= 0 {
 		return
 	}
@@ -109,7 +109,7 @@ func (p *pacer) recordPause(now, pause time.Duration, from stamp) {
 	p.now.rounds++
 }
 
-func (p *pacer) slowDown(now time.Duration, from stamp) {
+func (p *movePacer) slowDown(now time.Duration, from stamp) {
 	if from.cuts != p.now.cuts {
 		return
 	}

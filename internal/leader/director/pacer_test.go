@@ -9,7 +9,7 @@ import (
 
 // simulate runs moves through a pacer in virtual time: a pause is model(n) where
 // n moves are under way. It returns how many took longer than the budget.
-func simulate(p *pacer, moves int, model func(n int) time.Duration) (over int, took time.Duration) {
+func simulate(p *movePacer, moves int, model func(n int) time.Duration) (over int, took time.Duration) {
 	type flight struct {
 		end   time.Duration
 		pause time.Duration
@@ -51,7 +51,7 @@ func TestPacerKeepsBudget(t *testing.T) {
 		base := time.Duration(rapid.IntRange(100, 3000).Draw(t, "base µs")) * time.Microsecond
 		each := time.Duration(rapid.IntRange(10, 3000).Draw(t, "each µs")) * time.Microsecond
 		budget := time.Duration(rapid.IntRange(10, 100).Draw(t, "budget ms")) * time.Millisecond
-		p := &pacer{}
+		p := &movePacer{}
 		p.setBudget(budget)
 		const moves = 3000
 		over, _ := simulate(p, moves, func(n int) time.Duration { return base + time.Duration(n)*each })
@@ -63,7 +63,7 @@ func TestPacerKeepsBudget(t *testing.T) {
 
 func TestPacerUsesItsBudget(t *testing.T) {
 	model := func(n int) time.Duration { return time.Millisecond + time.Duration(n)*100*time.Microsecond }
-	slow, fast := &pacer{}, &pacer{}
+	slow, fast := &movePacer{}, &movePacer{}
 	slow.setBudget(2 * time.Millisecond)
 	fast.setBudget(20 * time.Millisecond)
 	_, a := simulate(slow, 2000, model)
@@ -75,7 +75,7 @@ func TestPacerUsesItsBudget(t *testing.T) {
 
 // A budget that cannot be met slows the pacer but never stops it.
 func TestPacerNeverStops(t *testing.T) {
-	p := &pacer{}
+	p := &movePacer{}
 	p.setBudget(time.Millisecond)
 	_, took := simulate(p, 100, func(int) time.Duration { return 50 * time.Millisecond })
 	if most := 100 * (50*time.Millisecond + gapMax); took > most {
@@ -84,7 +84,7 @@ func TestPacerNeverStops(t *testing.T) {
 }
 
 func TestPacerWithoutBudget(t *testing.T) {
-	p := &pacer{}
+	p := &movePacer{}
 	p.recordPause(0, time.Hour, stamp{})
 	if n := p.concurrencyLimit(0, 32); n != 32 {
 		t.Errorf("space %d", n)
@@ -93,7 +93,7 @@ func TestPacerWithoutBudget(t *testing.T) {
 
 // Pauses of moves that began before a decrease do not cause another decrease.
 func TestPacerOneDecreaseAWave(t *testing.T) {
-	p := &pacer{}
+	p := &movePacer{}
 	p.setBudget(10 * time.Millisecond)
 	p.window = 16
 	began := p.now

@@ -55,7 +55,7 @@ type run struct {
 	// of the loop.
 	out []proposal
 
-	gate         gate
+	gate         transferGate
 	began        time.Duration
 	lastScan     time.Duration
 	scanSoon     bool
@@ -80,7 +80,7 @@ func newRun(ctx context.Context, cfg *DirectorConfig, c *counts) *run {
 		moves:        map[*move]struct{}{},
 		bySession:    map[string]*move{},
 		queued:       map[string]*move{},
-		gate:         gate{running: map[*move]time.Duration{}},
+		gate:         transferGate{running: map[*move]time.Duration{}},
 		jobs:         newJobs(),
 		lastWarnings: map[string]string{},
 		began:        cfg.Clock.Now(),

@@ -35,7 +35,7 @@ type Worker interface {
 type Config struct {
 	Name   string // this node's name
 	Worker Worker
-	Gate   *admission.Gate
+	Gate   *admission.CallerGate
 	View   func(func(*store.Reader))
 	Roster *roster.Roster
 	Cells  *cells.Client

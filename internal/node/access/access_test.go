@@ -39,7 +39,7 @@ func wantCode(t *testing.T, err error, want wire.Code) {
 // parts are what this package uses of the node n1, on a log in memory.
 type parts struct {
 	log      *memlog.Log
-	gate     *admission.Gate
+	gate     *admission.CallerGate
 	services *peer.Services
 	roster   *roster.Roster
 	cells    *cells.Client
@@ -71,7 +71,7 @@ func newParts(t *testing.T) *parts {
 		peer.Config{Self: "n1", Services: p.services, Network: noNetwork{}, TLS: pkitest.Node(t, "n1").PeerClient(rpcnet.ALPNPeer)},
 	)
 	t.Cleanup(peers.Close)
-	p.gate = admission.NewGate(admission.Config{View: log.View, Clock: env.OSClock{}, Wall: wall, Log: quiet})
+	p.gate = admission.NewCallerGate(admission.Config{View: log.View, Clock: env.OSClock{}, Wall: wall, Log: quiet})
 	p.roster = &roster.Roster{Self: "n1", View: log.View, Peers: peers, Servers: func() []cluster.Server { return nil }}
 	p.cells = cells.NewClient(
 		cells.Config{
@@ -206,7 +206,7 @@ func TestTokensAroundARevocation(t *testing.T) {
 
 // A relay sees no frame of a run whose reply is unchanged, so the owner must delay the next run.
 func TestRunsOfARelayedClientWaitForItsRate(t *testing.T) {
-	gate := admission.NewGate(admission.Config{UserRate: 1, Clock: env.OSClock{}, Wall: wall, Log: quiet})
+	gate := admission.NewCallerGate(admission.Config{UserRate: 1, Clock: env.OSClock{}, Wall: wall, Log: quiet})
 	ada := relayedMeter{gate: gate, grant: &wire.Grant{Identity: "ada"}}
 	bob := relayedMeter{gate: gate, grant: &wire.Grant{Identity: "bob"}}
 	impatient, cancel := context.WithCancel(t.Context())

@@ -102,7 +102,7 @@ type AuthorizerConfig struct {
 	ConfirmState func(context.Context) error
 	Identity     *pki.Identity // the node's; it verifies passes
 	View         func(func(*store.Reader))
-	Gate         *admission.Gate
+	Gate         *admission.CallerGate
 	Wall         func() time.Time
 	Log          *slog.Logger
 }

@@ -16,7 +16,7 @@ import (
 
 // CallersConfig holds the dependencies of Callers. All fields are required.
 type CallersConfig struct {
-	Gate *admission.Gate
+	Gate *admission.CallerGate
 	View func(func(*store.Reader))
 	// Serve serves a client's stream until it ends.
 	Serve  func(*rpcnet.Stream, *wire.ClientFrame, ingress.Admission)

@@ -122,7 +122,7 @@ func (c *Callers) ChargeAppTime(user wire.CallerKey, spent time.Duration) {
 type relayedMeter struct {
 	charges *chargeReporter
 	node    string // its name
-	gate    *admission.Gate
+	gate    *admission.CallerGate
 	grant   *wire.Grant
 }
 

@@ -16,7 +16,7 @@ const (
 	usesMax = 8
 )
 
-// account holds what the callers with one key share. Gate.mu guards it.
+// account holds what the callers with one key share. CallerGate.mu guards it.
 type account struct {
 	key     wire.CallerKey
 	callers int
@@ -61,7 +61,7 @@ type Listed struct {
 // List returns the callers that do not attach: those with an event stream or a connection, and those with a request in
 // the last minute. issuedUS is the time of issue of their newest credentials, even if those have been used earlier. An
 // empty session or identity stands for all.
-func (g *Gate) List(session, identity string) (list []Listed, issuedUS int64) {
+func (g *CallerGate) List(session, identity string) (list []Listed, issuedUS int64) {
 	now := g.cfg.Clock.Now()
 	g.forEachAccount(identity, func(a *account) {
 		before, lasts := len(list), map[string]bool{}
@@ -85,13 +85,13 @@ func (g *Gate) List(session, identity string) (list []Listed, issuedUS int64) {
 
 // Forget removes the past requests of users from the list, once their access has been revoked. Its arguments are those
 // of List.
-func (g *Gate) Forget(session, identity string) {
+func (g *CallerGate) Forget(session, identity string) {
 	g.forEachAccount(identity, func(a *account) {
 		a.uses = slices.DeleteFunc(a.uses, func(u use) bool { return u.Token == nil && (session == "" || u.Session == session) })
 	})
 }
 
-func (g *Gate) forEachAccount(identity string, fn func(*account)) {
+func (g *CallerGate) forEachAccount(identity string, fn func(*account)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if identity == "" {

@@ -77,11 +77,11 @@ func TestProxies(t *testing.T) {
 	}
 }
 
-func newGate() *Gate {
-	return NewGate(Config{UserRate: 1 << 20, Clock: env.OSClock{}, Wall: time.Now, Log: slog.New(slog.DiscardHandler)})
+func newGate() *CallerGate {
+	return NewCallerGate(Config{UserRate: 1 << 20, Clock: env.OSClock{}, Wall: time.Now, Log: slog.New(slog.DiscardHandler)})
 }
 
-func request(g *Gate, session string, grant *wire.Grant) {
+func request(g *CallerGate, session string, grant *wire.Grant) {
 	c := g.Admit(Credentials{Port: HTTP, Grant: grant, Session: session})
 	c.Leave()
 }

@@ -3,7 +3,7 @@ package admission
 // Caller is one request, stream or connection of a caller. Only Await and Charge may run concurrently.
 type Caller struct {
 	Credentials
-	gate     *Gate
+	gate     *CallerGate
 	account  *account
 	limiter  *limiter // nil: no limit
 	queries  bool     // the caller has a place in limiter.queries

@@ -1,5 +1,5 @@
 // Package admission applies the same rules to every caller of a node, whichever port it comes through (P9). A port
-// checks the credentials, and passes the result to [Gate.Admit]. Whatever the caller then uses is charged to the
+// checks the credentials, and passes the result to [CallerGate.Admit]. Whatever the caller then uses is charged to the
 // returned [Caller]: work, memory, requests and listeners. The gate remembers who has used which session, so that
 // lists and revocations also cover the callers that do not attach.
 package admission
@@ -33,7 +33,7 @@ const (
 // attaches reports whether the owners of their sessions know the port's callers.
 func (p Port) attaches() bool { return p == QUIC || p == WebSocket }
 
-// Config of a Gate. All fields but Tuning are required.
+// Config of a CallerGate. All fields but Tuning are required.
 type Config struct {
 	// UserRate is the work that a user, or the anonymous pages of one address, may cause in a second. If it is not
 	// positive, there is no limit.
@@ -47,8 +47,8 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// Gate holds the callers of one node. It is safe for concurrent use.
-type Gate struct {
+// CallerGate holds the callers of one node. It is safe for concurrent use.
+type CallerGate struct {
 	cfg      Config
 	opens    openCounter
 	delayed  atomic.Int64 // nanoseconds
@@ -60,9 +60,9 @@ type Gate struct {
 	listeners listeners
 }
 
-// NewGate returns a Gate without callers.
-func NewGate(cfg Config) *Gate {
-	return &Gate{cfg: cfg, accounts: map[wire.CallerKey]*account{}}
+// NewCallerGate returns a CallerGate without callers.
+func NewCallerGate(cfg Config) *CallerGate {
+	return &CallerGate{cfg: cfg, accounts: map[wire.CallerKey]*account{}}
 }
 
 // Credentials describe a caller whose credentials a port has accepted. Either Token or Grant is set.
@@ -85,7 +85,7 @@ func (c *Credentials) Key() wire.CallerKey {
 }
 
 // Admit returns the Caller for one request, stream or connection. The port must call Leave when that has ended.
-func (g *Gate) Admit(who Credentials) *Caller {
+func (g *CallerGate) Admit(who Credentials) *Caller {
 	c, key, now := &Caller{Credentials: who, gate: g}, who.Key(), g.cfg.Clock.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -103,7 +103,7 @@ func (g *Gate) Admit(who Credentials) *Caller {
 }
 
 // sweep removes the idle accounts each time that the number of accounts has doubled. g.mu is held.
-func (g *Gate) sweep(now time.Duration) {
+func (g *CallerGate) sweep(now time.Duration) {
 	if len(g.accounts) >= g.sweepAt {
 		wallUS := g.cfg.Wall().UnixMicro()
 		maps.DeleteFunc(g.accounts, func(_ wire.CallerKey, a *account) bool { return a.isIdle(now, wallUS) })
@@ -121,7 +121,7 @@ type Stats struct {
 }
 
 // Stats returns the current counts.
-func (g *Gate) Stats() (s Stats) {
+func (g *CallerGate) Stats() (s Stats) {
 	s.Delayed = time.Duration(g.delayed.Load())
 	for kind := range g.refusals {
 		s.Refusals[kind] = g.refusals[kind].Load()

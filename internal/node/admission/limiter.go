@@ -17,7 +17,7 @@ const (
 // limiter limits the work of one account.
 type limiter struct {
 	// work paces the requests, and replies the large replies of queries that were admitted together.
-	work, replies pacer
+	work, replies workPacer
 	// queries has an element for each running query. The cost of a reply is known only afterwards, so only as many
 	// queries run at once as one second could pay for.
 	queries chan struct{}
@@ -25,27 +25,27 @@ type limiter struct {
 
 func newLimiter(now time.Duration, perSecond int64) *limiter {
 	return &limiter{
-		work:    pacer{perSecond: perSecond, paidAt: now},
-		replies: pacer{perSecond: perSecond, paidAt: now},
+		work:    workPacer{perSecond: perSecond, paidAt: now},
+		replies: workPacer{perSecond: perSecond, paidAt: now},
 		queries: make(chan struct{}, max(perSecond/workOfQueryMax, queriesMin)),
 	}
 }
 
-// pacer spreads work over time. Work waits for the earlier work, but not for its own cost. So a request may be larger
+// workPacer spreads work over time. Work waits for the earlier work, but not for its own cost. So a request may be larger
 // than the burst, and work that is only known afterwards is charged in full.
-type pacer struct {
+type workPacer struct {
 	perSecond int64
 
 	mu     sync.Mutex
 	paidAt time.Duration // when the rate has paid for all work so far
 }
 
-func (p *pacer) timeFor(work int64) time.Duration {
+func (p *workPacer) timeFor(work int64) time.Duration {
 	return time.Duration(float64(work) / float64(p.perSecond) * float64(time.Second))
 }
 
 // charge adds work, and returns how long it must wait.
-func (p *pacer) charge(now time.Duration, work int) (delay time.Duration) {
+func (p *workPacer) charge(now time.Duration, work int) (delay time.Duration) {
 	burst := p.timeFor(max(p.perSecond/burstDivisor, burstWorkMin))
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,14 +55,14 @@ func (p *pacer) charge(now time.Duration, work int) (delay time.Duration) {
 }
 
 // refund takes back work that was charged and will not be done.
-func (p *pacer) refund(work int) {
+func (p *workPacer) refund(work int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.paidAt -= p.timeFor(int64(work))
 }
 
 // isPaid reports whether a new pacer would do as well.
-func (p *pacer) isPaid(now time.Duration) bool {
+func (p *workPacer) isPaid(now time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.paidAt <= now

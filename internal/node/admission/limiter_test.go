@@ -10,7 +10,7 @@ import (
 )
 
 // withUser runs a test in virtual time, with a user who has the default rate of 2 MiB a second.
-func withUser(t *testing.T, test func(t *testing.T, g *Gate, c *Caller)) {
+func withUser(t *testing.T, test func(t *testing.T, g *CallerGate, c *Caller)) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate()
 		g.cfg.UserRate = 2 << 20
@@ -30,7 +30,7 @@ func timeOf(t *testing.T, n int, step func() error) time.Duration {
 }
 
 func TestBurstIsShort(t *testing.T) {
-	withUser(t, func(t *testing.T, _ *Gate, c *Caller) {
+	withUser(t, func(t *testing.T, _ *CallerGate, c *Caller) {
 		time.Sleep(time.Hour)
 		calls := 0
 		for timeOf(t, 1, func() error { return c.Await(t.Context(), WorkCall) }) == 0 {
@@ -43,7 +43,7 @@ func TestBurstIsShort(t *testing.T) {
 }
 
 func TestOrdinaryUseIsNotDelayed(t *testing.T) {
-	withUser(t, func(t *testing.T, _ *Gate, c *Caller) {
+	withUser(t, func(t *testing.T, _ *CallerGate, c *Caller) {
 		loadMessage := func() error {
 			defer c.Charge(WorkOfReading(32 << 10))
 			return c.Await(t.Context(), WorkQuery)
@@ -67,7 +67,7 @@ func TestOrdinaryUseIsNotDelayed(t *testing.T) {
 }
 
 func TestLaterChargesCountInFull(t *testing.T) {
-	withUser(t, func(t *testing.T, g *Gate, c *Caller) {
+	withUser(t, func(t *testing.T, g *CallerGate, c *Caller) {
 		g.Charge(user("ada"), 4<<20)
 		g.Charge(user("unknown"), 4<<20)
 		if took := timeOf(t, 1, func() error { return c.Await(t.Context(), WorkCall) }); took != 1875*time.Millisecond {
@@ -78,7 +78,7 @@ func TestLaterChargesCountInFull(t *testing.T) {
 
 // P9: queries that were admitted together get their large replies one by one.
 func TestLargeRepliesArePaced(t *testing.T) {
-	withUser(t, func(t *testing.T, _ *Gate, c *Caller) {
+	withUser(t, func(t *testing.T, _ *CallerGate, c *Caller) {
 		if took := timeOf(t, 8, func() error { return c.AwaitReply(t.Context(), workOfQueryMax) }); took < 700*time.Millisecond {
 			t.Errorf("eight replies of 1 MiB take %v", took)
 		}
@@ -86,7 +86,7 @@ func TestLargeRepliesArePaced(t *testing.T) {
 }
 
 func TestRequestThatGivesUpCostsNothing(t *testing.T) {
-	withUser(t, func(t *testing.T, _ *Gate, c *Caller) {
+	withUser(t, func(t *testing.T, _ *CallerGate, c *Caller) {
 		c.Charge(2 << 20)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()

@@ -13,7 +13,7 @@ import (
 
 // CountOpen counts an open or a resume by a user or from an address, and fails with QUOTA_EXCEEDED if there have been too
 // many in the current second.
-func (g *Gate) CountOpen(key wire.CallerKey) error {
+func (g *CallerGate) CountOpen(key wire.CallerKey) error {
 	var quota, ofAddress *wire.Quota
 	g.cfg.View(func(st *store.Reader) { quota, ofAddress = st.Quotas() })
 	if key.Kind == wire.CallerAddress {
@@ -89,7 +89,7 @@ type listener struct {
 	stream                               *Caller
 }
 
-// listeners counts the listeners of a node. Gate.mu guards it.
+// listeners counts the listeners of a node. CallerGate.mu guards it.
 type listeners struct {
 	streams               counts[listener]
 	byIdentity, byAddress counts[string]

@@ -45,7 +45,7 @@ func IsExempt(g *wire.Grant) bool { return g.GetAllowed() == wire.Permission_PER
 
 // rateOf returns the work that a caller may cause in a second, or 0 for no limit. Programs that use the Go client
 // without an identity, or with the permission internal, work for many users.
-func (g *Gate) rateOf(who *Credentials) int64 {
+func (g *CallerGate) rateOf(who *Credentials) int64 {
 	switch {
 	case who.Token != nil:
 		return int64(min(who.Token.GetRate(), math.MaxInt32))
@@ -77,7 +77,7 @@ func (c *Caller) Charge(work int) {
 }
 
 // Charge is Caller.Charge for the callers with a key, if they have a rate at this node.
-func (g *Gate) Charge(key wire.CallerKey, work int) {
+func (g *CallerGate) Charge(key wire.CallerKey, work int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if a := g.accounts[key]; a != nil && a.limiter != nil {

@@ -25,7 +25,12 @@ const (
 // RequireToken passes a request to next if its header Authorization has an API token with the role
 // dashboard, and otherwise responds with 401. find returns the token with a hash, or nil, or an error if it cannot
 // tell at present. It is called for each request, also of unauthenticated clients, so it must cause no work on other nodes.
-func RequireToken(next http.Handler, find func(hash []byte) (*wire.APIToken, error), gate *admission.Gate, log *slog.Logger) http.Handler {
+func RequireToken(
+	next http.Handler,
+	find func(hash []byte) (*wire.APIToken, error),
+	gate *admission.CallerGate,
+	log *slog.Logger,
+) http.Handler {
 	pending := &admission.Budget{
 		Limits: admission.Limits{Token: admission.Usage{Count: pendingOfTokenMax}, All: admission.Usage{Count: pendingMax}},
 	}

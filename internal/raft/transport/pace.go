@@ -19,7 +19,7 @@ const (
 	backlogBytes   = appendBytesMax / 8
 )
 
-// pacer batches the entries for spare followers, which saves them and the leader most of their
+// followerPacer batches the entries for spare followers, which saves them and the leader most of their
 // system calls and syncs. A follower is spare if it has no vote, or if enough other voters for a
 // commit have acknowledged more entries, or the same entries earlier.
 //
@@ -27,7 +27,7 @@ const (
 // request then carries all entries of the pause. If another follower becomes slow or stops, the
 // spare follower overtakes it with that request, and is no longer spare. So such a fault delays one
 // commit by at most sparePause. The pacer never changes a request or a response.
-type pacer struct {
+type followerPacer struct {
 	clock  env.Clock
 	voters func() []string // ids, including the leader's
 
@@ -51,13 +51,13 @@ type pause struct {
 	end   func() // may be called repeatedly
 }
 
-func newPacer(clock env.Clock, voters func() []string) *pacer {
-	return &pacer{clock: clock, voters: voters, resumeAt: clock.Now(), pauses: map[raft.ServerID]*pause{}}
+func newFollowerPacer(clock env.Clock, voters func() []string) *followerPacer {
+	return &followerPacer{clock: clock, voters: voters, resumeAt: clock.Now(), pauses: map[raft.ServerID]*pause{}}
 }
 
 // recordSuccess ranks a follower that has acknowledged req, and ends the pauses that are no longer
 // allowed.
-func (p *pacer) recordSuccess(from raft.ServerID, req *raft.AppendEntriesRequest) {
+func (p *followerPacer) recordSuccess(from raft.ServerID, req *raft.AppendEntriesRequest) {
 	index := lastIndex(req)
 	if index == 0 {
 		return
@@ -88,7 +88,7 @@ func (p *pacer) recordSuccess(from raft.ServerID, req *raft.AppendEntriesRequest
 }
 
 // isSpare reports whether commits do not need a follower. The caller holds the lock.
-func (p *pacer) isSpare(id raft.ServerID) bool {
+func (p *followerPacer) isSpare(id raft.ServerID) bool {
 	voters := p.voters()
 	if !slices.Contains(voters, string(id)) {
 		return true
@@ -106,12 +106,12 @@ func (p *pacer) isSpare(id raft.ServerID) bool {
 }
 
 // hasBacklog reports whether a follower lacks too much for a pause. The caller holds the lock.
-func (p *pacer) hasBacklog(w *pause) bool {
+func (p *followerPacer) hasBacklog(w *pause) bool {
 	return w.bytes >= backlogBytes || len(p.ranking) > 0 && p.ranking[0].index >= w.sent+backlogEntries
 }
 
 // pauseIfSpare blocks for up to sparePause after req was sent to a follower.
-func (p *pacer) pauseIfSpare(to raft.ServerID, req *raft.AppendEntriesRequest) {
+func (p *followerPacer) pauseIfSpare(to raft.ServerID, req *raft.AppendEntriesRequest) {
 	w := pause{sent: lastIndex(req), bytes: entryBytes(req)}
 	p.mu.Lock()
 	if w.sent == 0 || req.Term != p.term || p.clock.Now() < p.resumeAt || p.hasBacklog(&w) || !p.isSpare(to) {
@@ -132,7 +132,7 @@ func (p *pacer) pauseIfSpare(to raft.ServerID, req *raft.AppendEntriesRequest) {
 }
 
 // suspend ends all pauses, and allows no new pause for sparePause.
-func (p *pacer) suspend() {
+func (p *followerPacer) suspend() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.resumeAt = p.clock.Now() + sparePause
@@ -157,7 +157,7 @@ func entryBytes(req *raft.AppendEntriesRequest) (n int) {
 // failed or rejected a request.
 type pacedTransport struct {
 	raftNetwork
-	pacer *pacer
+	pacer *followerPacer
 }
 
 func (t pacedTransport) AppendEntriesPipeline(to raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
@@ -171,7 +171,7 @@ func (t pacedTransport) AppendEntriesPipeline(to raft.ServerID, addr raft.Server
 type pacedPipeline struct {
 	raft.AppendPipeline
 	to    raft.ServerID
-	pacer *pacer
+	pacer *followerPacer
 }
 
 func (p pacedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {

@@ -74,20 +74,23 @@ func TestPauseEndsEarly(t *testing.T) {
 		return &raft.AppendEntriesRequest{Term: term, Entries: []*raft.Log{{Index: index, Data: make([]byte, bytes)}}}
 	}
 	for name, c := range map[string]struct {
-		event func(*pacer)
+		event func(*followerPacer)
 		ends  bool
 	}{
-		"small backlog":         {func(p *pacer) { p.recordSuccess("b", request(2, 12, 1)) }, false},
-		"many entries":          {func(p *pacer) { p.recordSuccess("b", request(2, 11+backlogEntries, 1)) }, true},
-		"many bytes":            {func(p *pacer) { p.recordSuccess("b", request(2, 12, backlogBytes)) }, true},
-		"first to acknowledge":  {func(p *pacer) { p.recordSuccess("c", request(2, 11, 1)) }, true},
-		"ahead of a voter only": {func(p *pacer) { p.recordSuccess("x", request(2, 11, 1)); p.recordSuccess("c", request(2, 11, 1)) }, true},
-		"former term":           {func(p *pacer) { p.recordSuccess("c", request(1, 11, 1)) }, false},
-		"expedited":             {(*pacer).suspend, true},
+		"small backlog":        {func(p *followerPacer) { p.recordSuccess("b", request(2, 12, 1)) }, false},
+		"many entries":         {func(p *followerPacer) { p.recordSuccess("b", request(2, 11+backlogEntries, 1)) }, true},
+		"many bytes":           {func(p *followerPacer) { p.recordSuccess("b", request(2, 12, backlogBytes)) }, true},
+		"first to acknowledge": {func(p *followerPacer) { p.recordSuccess("c", request(2, 11, 1)) }, true},
+		"ahead of a voter only": {func(p *followerPacer) {
+			p.recordSuccess("x", request(2, 11, 1))
+			p.recordSuccess("c", request(2, 11, 1))
+		}, true},
+		"former term": {func(p *followerPacer) { p.recordSuccess("c", request(1, 11, 1)) }, false},
+		"expedited":   {(*followerPacer).suspend, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := newPacer(env.OSClock{}, func() []string { return threeVoters })
+				p := newFollowerPacer(env.OSClock{}, func() []string { return threeVoters })
 				p.recordSuccess("b", request(2, 10, 1))
 				ended := make(chan bool, 1)
 				go func() {

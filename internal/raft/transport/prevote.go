@@ -11,7 +11,7 @@ import (
 )
 
 // preVoteRepeater keeps an election fast when the followers' logs differ, as they do under load (see
-// pacer).
+// followerPacer).
 //
 // A follower denies pre-votes until its own timeout for the lost leader expires. So normally the
 // follower with the later timeout wins. If its log is shorter it cannot win, and the other follower

@@ -8,7 +8,7 @@ import (
 
 // progress remembers the last index of each follower's log, which raft does not expose.
 type progress struct {
-	pacer *pacer // is notified of each acknowledgement
+	pacer *followerPacer // is notified of each acknowledgement
 
 	mu   sync.Mutex
 	last map[raft.ServerID]uint64

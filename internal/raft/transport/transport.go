@@ -112,7 +112,7 @@ func New(ctx context.Context, c Config) *Transport {
 		pending:     map[raft.ServerID]*pendingPreVote{},
 	}
 	t = newInboundGuard(preVotes, streams.appends, preVotes.observePreVote, c)
-	followers := &progress{pacer: newPacer(c.Clock, c.Voters), last: map[raft.ServerID]uint64{}}
+	followers := &progress{pacer: newFollowerPacer(c.Clock, c.Voters), last: map[raft.ServerID]uint64{}}
 	t = syncedTransport{t, ctx, c.Synced, followers}
 	t = pacedTransport{t, followers.pacer}
 	return &Transport{streams: streams, progress: followers, holdingTransport: &holdingTransport{

@@ -48,7 +48,7 @@ type Config struct {
 	// Nodes returns the nodes that may own sessions, in a stable order.
 	Nodes func() []Node
 	View  func(func(*store.Reader))
-	Gate  *admission.Gate
+	Gate  *admission.CallerGate
 	Log   *slog.Logger
 	// Clock paces the pool's polls. Its wall time converts the Unix time of an alarm to a delay.
 	Clock env.Clock

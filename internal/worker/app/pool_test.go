@@ -68,7 +68,7 @@ func newTestPool(t *testing.T) *testPool {
 		Clock:          bubbleClock{began: time.Now()},
 		Log:            slog.New(slog.DiscardHandler),
 		HandlerTimeout: testHandlerTimeout,
-		Gate:           admission.NewGate(admission.Config{View: p.log.View, Clock: env.OSClock{}, Wall: time.Now}),
+		Gate:           admission.NewCallerGate(admission.Config{View: p.log.View, Clock: env.OSClock{}, Wall: time.Now}),
 		Rooms:          func() []*room.Room { return p.rooms },
 		Call:           func(ctx context.Context, _, _ string, payload []byte) ([]byte, error) { return p.call(ctx, payload) },
 		FindToken:      func([]byte) (*wire.APIToken, error) { return token, nil },
