@@ -10,7 +10,7 @@
 // collection has another. No command reads more of a session than it needs.
 //
 // A position is a command's place in the log as one number; see [CommandPosition]. Names that end in US hold
-// microseconds. store/DESIGN.md explains the other terms.
+// microseconds. ARCHITECTURE.md has the other terms.
 //
 // Tables, indexes and sums share the ids from 4 to 255, and [table.Declare] panics on an id that is taken. The ids
 // below 100 are in use or reserved, so a new table takes its ids from 100 on.
