@@ -20,6 +20,13 @@ const StreamsPerPageSession = 3
 // A stream is reset if its client sends nothing for heartbeatsMissed intervals.
 // holding is the connection's part of ServerConfig.Budget.
 func (s *Server) ServeConn(mc MuxConn, holding *connlimit.Holding, heartbeat time.Duration) {
+	s.serveGateway(mc, holding, heartbeat, func(c *serverConn) {
+		c.sessionsMax, c.warmMax = (StreamsPerPageSession-1)*c.sessionsMax, c.sessionsMax
+		s.serveStreams(c, &s.shared)
+	})
+}
+
+func (s *Server) serveGateway(mc MuxConn, holding *connlimit.Holding, heartbeat time.Duration, serve func(*serverConn)) {
 	s.mu.Lock()
 	closing := s.closing
 	if !closing {
@@ -33,8 +40,7 @@ func (s *Server) ServeConn(mc MuxConn, holding *connlimit.Holding, heartbeat tim
 	defer s.workers.Done()
 	c := s.newConn(mc, holding)
 	c.heartbeat = heartbeat
-	c.sessionsMax, c.warmMax = (StreamsPerPageSession-1)*c.sessionsMax, c.sessionsMax
-	s.serveStreams(c, &s.shared)
+	serve(c)
 }
 
 // AdmitGatewayConn counts a gateway's connection against the server's limits. The caller
