@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -270,6 +269,3 @@ func (p *program) reportError(err error) int {
 	}
 	return code
 }
-
-// shutdownGrace is how long a command may spend on cleanup after it was interrupted.
-const shutdownGrace = 10 * time.Second
