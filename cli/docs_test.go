@@ -150,6 +150,7 @@ func userTexts(t *testing.T) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	delete(texts, "CHANGELOG.md") // it names the commands of former releases
 	return texts
 }
 

@@ -97,7 +97,7 @@ func TestRolesLimitCommands(t *testing.T) {
 		} {
 			operator.expect(t, exitRefused, line+" --json", "permission_denied")
 		}
-		operator.expect(t, exitFailed, "token create eve --role admin", "ca.key")
+		operator.expect(t, exitRefused, "token create eve --role admin", "ca.key")
 	}
 
 	with("BATON_ROLE", "admin").expect(t, exitRefused, "token create eve")

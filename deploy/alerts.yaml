@@ -35,7 +35,7 @@ groups:
       - alert: BatonHandoffIsStuck
         expr: max by (job, cell) (baton_cell_handoff_stuck) > 0
         for: 5m
-        annotations: { summary: "Slots do not move out of cell {{ $labels.cell }}: baton cells names the obstacle." }
+        annotations: { summary: "Slots do not move out of cell {{ $labels.cell }}: for the obstacle, run baton cells." }
       - alert: BatonLeaderChanges
         expr: max by (job, cell) (delta(baton_raft_term[15m])) > 8
         annotations: { summary: "There were {{ printf \"%.0f\" $value }} elections in 15 minutes, and writes waited for each. Look at processors, disks and the network; on busy machines, start the nodes with --profile wan." }

@@ -103,6 +103,6 @@ tests:
       - { series: 'baton_backup_unarchived_age_seconds{job="baton", instance="n4", cell="b"}', values: '0+15x60' }
     alert_rule_test:
       - { eval_time: 1m, alertname: BatonCellHasNoLeader, exp_alerts: [ { exp_labels: { job: baton, other: c }, exp_annotations: { summary: "Cell c has no leader, or is cut off, so its sessions are not served: baton status says why." } } ] }
-      - { eval_time: 6m, alertname: BatonHandoffIsStuck, exp_alerts: [ { exp_labels: { job: baton, cell: first }, exp_annotations: { summary: "Slots do not move out of cell first: baton cells names the obstacle." } } ] }
+      - { eval_time: 6m, alertname: BatonHandoffIsStuck, exp_alerts: [ { exp_labels: { job: baton, cell: first }, exp_annotations: { summary: "Slots do not move out of cell first: for the obstacle, run baton cells." } } ] }
       - { eval_time: 6m, alertname: BatonVoterIsLost, exp_alerts: [ { exp_labels: { job: baton, cell: b }, exp_annotations: { summary: "1 of the votes are lost, and the cluster may not survive the next loss: baton status says which, and what to do." } } ] }
       - { eval_time: 14m, alertname: BatonBackupIsBehind, exp_alerts: [ { exp_labels: { job: baton, cell: b }, exp_annotations: { summary: "Writes of the last five minutes are not in the backup: baton status shows why." } } ] }
