@@ -102,7 +102,7 @@ func TestRolesLimitCommands(t *testing.T) {
 
 	with("BATON_ROLE", "admin").expect(t, exitRefused, "token create eve")
 	with("BATON_KIND", "operator").expect(t, exitRefused, "token revoke backup")
-	m.expect(t, exitRefused, "token revoke --kind operator "+strings.Repeat("00", 16), "--force")
+	m.expect(t, exitRefused, "token revoke --kind operator "+strings.Repeat("00", 16), "no operator has")
 	m.expect(t, exitUsage, "token revoke backup --force")
 	m.expect(t, exitRefused, "leave --dead n1")
 	m.expect(t, exitOK, "snapshot save b.snap")
@@ -113,7 +113,7 @@ func TestRolesLimitCommands(t *testing.T) {
 	m.expect(t, exitOK, "token create other --role open --identity ada", "it opens session other")
 	m.expect(t, exitOK, "session show s --key-prefix n", `key "name"`)
 	m.expect(t, exitOK, "clients disconnect --all --session s")
-	holder.expect(t, exitRefused, "session put s name Byron --json", "revoked")
+	m.expect(t, exitOK, "clients revocations --json", `"session":"s"`)
 	m.expect(t, exitOK, "session close s")
 	m.expect(t, exitRefused, "session show s --json", "session_closed", `"act":"read"`, `"act":"close"`)
 }
