@@ -2,15 +2,17 @@
 import type { Channel } from './collections.js'
 
 /**
- * An opaque record of a user's expulsions and revocations up to some moment. A node compares it with the current ones;
- * see docs/reference/app-protocol.md.
+ * An opaque record of the times that a user has lost access, through `tx.expel` or a revocation, up to some moment. A
+ * node compares the record with the current one to detect a later loss of access; see docs/reference/app-protocol.md.
  */
 export interface AccessMark {
   expulsions: string
   revoked: string
 }
 
-/** The property of a transaction that holds its Channel, through which it reads from the node. */
+/**
+ * The key of the property of `tx` that holds its Channel, the object through which a handler reads data from the node.
+ */
 export const channelKey = Symbol('channel')
 
 function read(tx: object, user: string, since?: AccessMark) {
@@ -18,12 +20,15 @@ function read(tx: object, user: string, since?: AccessMark) {
   return channel.read({ state: true, access: { user, since } }, page => page)
 }
 
-/** Records the user's expulsions and revocations so far. Pass the result to `hasLostAccess` later. */
+/**
+ * Takes a snapshot of the user's access to the session. Pass the result to `hasLostAccess` later, to find out whether
+ * the user was expelled or revoked in between.
+ */
 export async function markAccess(tx: object, user: string): Promise<AccessMark> {
   return (await read(tx, user)).access!
 }
 
-/** Reports whether the user was revoked, or expelled by an earlier handler, since the mark was taken. */
+/** Reports whether the user was revoked, or expelled by an earlier handler, after `markAccess` returned `since`. */
 export async function hasLostAccess(tx: object, user: string, since: AccessMark): Promise<boolean> {
   return (await read(tx, user, since)).ended ?? false
 }

@@ -1,4 +1,5 @@
-// What the adapter of a library may need in addition to index.ts; see docs/reference/typescript.md.
+// Additional exports for code that integrates another library with Baton, as ai.ts and yjs.ts do; see
+// docs/reference/typescript.md.
 export { type AccessMark, hasLostAccess, markAccess } from './access.js'
 export { beforeHandler, type DeclaredBy, type Definition, type Handler, type Or } from './define.js'
 export { beforeUse } from './memory.js'

@@ -33,7 +33,7 @@ export type { Answer, ChatRequest, Turn } from './ai/task/answer.js'
 export { idempotencyKeyOf } from './ai/task/step-calls.js'
 export { type ChatHandle, exportChat, importChat } from './ai/transfer.js'
 
-/** The state that your handlers of a chat may use. */
+/** The state that your own handlers see in a chat session: your fields `S`, and the chat's title. */
 export type ChatState<S> = S & { title: string }
 
 export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<NoInfer<S>>, NoInfer<C>> {
@@ -44,7 +44,10 @@ export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<
   stopWhen?: StopCondition<any, any> | StopCondition<any, any>[]
   /** How many of the latest messages the model gets: 1 to 1,000. The default is 50. */
   history?: number
-  /** The chat's tools. Set this option if one of them has `toModelOutput`. */
+  /**
+   * The tools that the model may call. Set this option only if a tool defines `toModelOutput`, which is needed to
+   * convert the tool's stored results into input for the model.
+   */
   tools?: ToolSet
   /**
    * How long an answer may run without finishing or getting a tool's result, before it fails. Time that the answer
@@ -64,12 +67,18 @@ export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<
   alarms?: Record<string, (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, input: any, alarm: { key: string }) => unknown>
   /**
    * Runs when one of your alarms has failed and will not be retried, or when a message that your handlers sent to
-   * another session has had no effect.
+   * another session could not be delivered or was refused.
    */
   onFailure?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, failure: FailedWork) => unknown
-  /** Runs in the transaction of each request of a user, after its changes. Throw an AppError to refuse the request. */
+  /**
+   * Runs for each request of a user, such as to submit a message, in the same transaction and after the chat has
+   * applied the request. Throw an AppError to refuse the request and undo its changes.
+   */
   onRequest?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, request: UserRequest) => unknown
-  /** Takes effect once whenever an answer stops running, in the transaction that ends it. If it throws, that transaction fails. */
+  /**
+   * Runs whenever the model stops writing an answer, in the transaction that records the answer's end. The hook's
+   * changes are committed once. If the hook throws, that transaction fails.
+   */
   onAnswerEnd?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, end: AnswerEnd) => unknown
 }
 
@@ -121,10 +130,10 @@ export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<
 }>
 
 /**
- * Declares a session type that holds one chat. `respond` returns the result of `streamText`. It runs for each request of a page, and
- * again after a crash. By default the user ada may open and use the chats `TYPE:ada:NAME`, with her name percent-encoded, unless
- * another user is their opener. It throws a TypeError if one of your fields, collections or handlers has a name that the
- * chat needs.
+ * Declares a session type that holds one chat. `respond` returns the result of `streamText`. It runs whenever a client
+ * asks for an answer, and again after a crash. By default the user ada may open and use the chats `TYPE:ada:NAME`, with
+ * her name percent-encoded, unless another user has created that chat. `defineChat` throws a TypeError if one of your
+ * fields, collections or handlers has a name that the chat needs.
  */
 export function defineChat<S extends object = {}, C extends Record<string, Collection> = {}, Calls = {}, Queries = {}>(
   respond: Respond<ChatState<NoInfer<S>>>,
@@ -155,7 +164,8 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
   const calls = callsOf(new Requests(onRequest as any, ends))
   const alarms = { sweep: runSweep, answerEnd: (tx: ChatTx, end: AnswerEnd) => endHook?.(tx, end) }
   const answerOptions = { respond, stopWhen: [stopWhen ?? []].flat(), history, tools, timeoutMs }
-  // An app with its own authorizeOpen has its own form of ids, which need not name a user.
+  // A chat belongs to the user who created it, or else to the user named in its id. The id is ignored if the app has
+  // its own `authorizeOpen`, because that app's ids need not contain a user name.
   const ownerOf = (id: string, opener: string) => opener || (own.authorizeOpen ? undefined : userOf(id))
 
   return defineSession({
@@ -180,8 +190,8 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
         },
       }),
     },
-    // Handles the answer task's failure here, because as failed work it would block all further answers. The task's
-    // `done` fails if the chat is full, or if `onAnswerEnd` throws.
+    // The answer task's `done` handler fails if the chat is full, or if `onAnswerEnd` throws. That failure is handled
+    // here, because an unhandled one would stay in the session and block all further answers.
     async onFailure(tx: ChatTx, failure: FailedWork) {
       if (failure.kind === 'task') {
         deferEnd(tx)
@@ -214,7 +224,10 @@ async function runSweep(tx: ChatTx): Promise<void> {
   await sweep(tx)
 }
 
-/** Returns the outcome of an answer whose task has ended by itself. */
+/**
+ * Returns how an answer has ended, given that nobody cancelled it: it has failed, waits for a response to a tool call,
+ * or is finished.
+ */
 function outcomeOf({ state }: ChatTx): AnswerEnd['outcome'] {
   if (state.error !== null) return 'failed'
   return state.openCalls.some(isWaiting) ? 'waiting' : 'finished'

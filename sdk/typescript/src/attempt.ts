@@ -87,8 +87,9 @@ function createContext(
 }
 
 /**
- * Runs one attempt of a task, and returns its result as JSON text, after all of its requests have ended. The promise may never
- * settle if the attempt is cancelled. `onException` gets what the function of a step has thrown.
+ * Runs one attempt of a task, and returns its result as JSON text, after all of the task's requests to the node have
+ * ended. The promise may never settle if the attempt is cancelled. `onException` is called with the step's name and the
+ * error whenever a workflow step throws.
  */
 export async function runAttempt(
   type: SessionType | undefined,

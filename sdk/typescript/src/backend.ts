@@ -15,7 +15,10 @@ import { Owners } from './owners.js'
 export { BatonError, Keys, narrow, Session } from './client.js'
 
 export interface RevokeOptions extends RequestOptions {
-  /** How long the revocation is kept: at least the life of your credentials. By default an operator must lift it. */
+  /**
+   * How long the cluster remembers the revocation. Choose at least the lifetime of your users' tokens, or a revoked
+   * token works again afterwards. By default, the revocation lasts until an operator lifts it.
+   */
   forSeconds?: number
 }
 
@@ -26,9 +29,15 @@ export interface Revoked {
 }
 
 export interface BackEndOptions extends ClientOptions {
-  /** The URLs of some nodes or of a proxy, as a list or separated by commas. The default is BATON_NODES. List all nodes, and calls go straight to their session's owner. */
+  /**
+   * The URLs of some nodes or of a proxy, as a list or separated by commas. The default is the environment variable
+   * BATON_NODES. If you list all nodes, each call goes straight to the node that owns its session.
+   */
   nodes?: string | readonly string[]
-  /** An API token with the role `backend`. Without this option it is BATON_TOKEN; `undefined` is an error. Never give it to a page. */
+  /**
+   * An API token with the role `backend`. If the option is omitted, the environment variable BATON_TOKEN is used; an
+   * explicit `undefined` is an error. Never send this token to a browser.
+   */
   token?: string
 }
 
@@ -40,7 +49,10 @@ export function backEnd(options: BackEndOptions = {}): BackEnd {
   return new BackEnd(options)
 }
 
-/** The client of a back end. Its handles use HTTP, and no `authorize` limits them. */
+/**
+ * The client for trusted server code. It sends its requests over HTTP with an API token, and the `authorize` hooks of
+ * session types do not apply to it.
+ */
 export class BackEnd extends BaseClient {
   readonly #token: string
 
@@ -61,22 +73,31 @@ export class BackEnd extends BaseClient {
     this.shared.Handle = BackEndSession
   }
 
-  /** Returns a handle of a session, without a request. With `open`, its calls open a missing session. */
+  /**
+   * Returns a handle for the session `id`, without contacting a node. With `open: true`, a call through the handle
+   * creates the session if it does not exist.
+   */
   override session<T extends AnyType = AnyType>(id: string, options?: { open?: boolean }): BackEndSession<T> {
     return super.session<T>(id, options) as BackEndSession<T>
   }
 
-  /** Creates a session of a type, with a generated id such as `doc:~3f9a…`. The handle has the session's `ticket`. */
+  /**
+   * Creates a session of a type, with a generated id such as `doc:~3f9a…`. The returned handle's `ticket` is a secret
+   * string that gives its holder access to the session.
+   */
   override create<T extends AnyType = AnyType>(type: string, options?: CreateOptions): Promise<BackEndSession<T>>
-  /** Creates a session with a `ticket`. It fails with `session_exists` if the id is in use. */
+  /**
+   * Creates a session with the id `options.id`, or a generated one. The returned handle's `ticket` is a secret string
+   * that gives its holder access to the session. Fails with `session_exists` if the id is in use.
+   */
   override create<T extends AnyType = AnyType>(options?: TicketOptions): Promise<BackEndSession<T>>
   override create(type?: string | TicketOptions, options?: CreateOptions): Promise<Session> {
     return typeof type === 'string' ? super.create(type, options) : super.create(type)
   }
 
   /**
-   * Disconnects a user from all sessions, and refuses the user's credentials that were issued until now. It needs an API
-   * token without a prefix, and with the permission `close`.
+   * Disconnects a user from all sessions, and refuses the user's credentials that were issued until now. The back end's
+   * API token must have the permission `close`, and must not be restricted to a prefix of session ids.
    */
   revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> {
     return Session.request(this.shared, this.#token, '/v1/revocations', options, {
@@ -124,7 +145,10 @@ export class BackEndSession<T extends AnyType = AnyType> extends Session<T> {
     return (await Session.post(this, '/open-tokens', body, options)).reply.token
   }
 
-  /** Like `BackEnd.revoke`, but only for this session id. The API token needs the permission `close`. */
+  /**
+   * Disconnects the user `identity` from this session, and makes the session refuse the user's credentials that were
+   * issued until now. The back end's API token needs the permission `close`.
+   */
   async revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> {
     return (await Session.post(this, '/revocations', { identity, for_s: options.forSeconds }, options)).reply
   }

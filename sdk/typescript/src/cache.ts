@@ -1,9 +1,12 @@
 import { encodeParsed } from './json.js'
 
-/** The state of a session: the JSON text of each key. It never changes, so runs can share it. */
+/** The state of a session: the JSON text of each key. A State is immutable, so several handler runs can share one. */
 export type State = ReadonlyMap<string, string>
 
-/** The keys that a run has changed, with their JSON texts. Undefined deletes a key. */
+/**
+ * The state keys that a handler has changed, each with its new value as JSON text, or with undefined if the key was
+ * deleted.
+ */
 export type Changes = ReadonlyMap<string, string | undefined>
 
 /** Converts the `state` field of a `run` message to a State, by encoding each value as JSON text. */
@@ -11,7 +14,10 @@ export function toState(values: Record<string, unknown>): State {
   return new Map(Object.entries(values).map(([key, value]) => [key, encodeParsed(value)]))
 }
 
-/** Returns a copy of `base` with the changes. It keeps all other keys, also if no handler knows them. */
+/**
+ * Returns a copy of `base` with `changes` applied. All other keys are kept, even those that the session type does not
+ * declare.
+ */
 export function applyChanges(base: State, changes: Changes): State {
   const next = new Map(base)
   for (const [key, text] of changes) {
@@ -42,7 +48,10 @@ export class StateCache {
 
   constructor(readonly maxBytes: number) {}
 
-  /** An upper estimate of the memory in use: two bytes for each character, and no sharing between versions. */
+  /**
+   * An upper estimate of the cache's size. It assumes two bytes for each character, and that the cached versions of a
+   * state share no strings.
+   */
   get bytes(): number {
     return this.#bytes
   }

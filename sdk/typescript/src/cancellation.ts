@@ -1,6 +1,9 @@
 import { runHasEnded } from './strays.js'
 
-/** Tells a run or a task to stop. It creates an AbortController, which is costly, only if the signal is used. */
+/**
+ * Tells a running handler or task to stop. An AbortController is costly, so one is created only when `signal` is first
+ * read.
+ */
 export class Cancellation {
   #controller: AbortController | undefined
   #reason: Error | undefined

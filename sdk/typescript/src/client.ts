@@ -43,24 +43,25 @@ export interface ConnectOptions extends ClientOptions {
    */
   nodes?: string | readonly string[]
   /**
-   * A function that returns the user's token, such as a JWT or an open token, or else a fixed token; under `baton dev` a user's name.
-   * Missing or empty credentials mean an anonymous user.
+   * The user's token, or a function that returns it. The token is a JSON Web Token, a result of a back end's
+   * `openToken`, or under `baton dev` just a user name. Undefined, null and '' mean an anonymous user.
    *
-   * The function gets the session's id, or '' for `list` and for `create` with a type. A handle calls it once when it begins to connect, again if a node refuses
-   * the token, and again after a pause if the function fails. If a token names another user than the first, the client logs out.
+   * The function gets the session's id, or '' for `list` and for `create` with a type. A session handle calls the
+   * function once when it begins to connect, again if a node refuses the token, and again after a pause if the function
+   * fails. If a later token belongs to another user than the first token did, the client logs out.
    */
   credentials?: Credentials
 }
 
 /**
- * Returns the client of one user. It reads no environment variable, connects when it is used, and has nothing to close. It throws
- * a TypeError without nodes. A back end uses `backEnd` of baton-sdk/backend instead.
+ * Returns the client of one user. It reads no environment variable, connects when it is used, and has nothing to close.
+ * It throws a TypeError if it has no valid URL of a node. A back end uses `backEnd` of baton-sdk/backend instead.
  */
 export function connect(options: ConnectOptions = {}): Client {
   return new Client(options)
 }
 
-/** The client of one user. Its handles share one WebSocket. */
+/** The client of one user. All session handles that it returns share one WebSocket. */
 export class Client extends BaseClient {
   constructor(options: ConnectOptions) {
     if ('token' in options) throw new TypeError('connect takes no token: a back end uses backEnd of baton-sdk/backend')
@@ -70,21 +71,27 @@ export class Client extends BaseClient {
   }
 
   /**
-   * Ends all of the client's handles, immediately and permanently: their requests and `pushes` fail with `logged_out`,
-   * and their listeners get nothing more. Handles that you get before the next `logIn` fail in the same way. The
-   * promise resolves when the page has left its sessions, and never rejects.
+   * Ends all of the client's session handles, immediately and permanently: their requests and `pushes` fail with
+   * `logged_out`, and their listeners get nothing more. Handles that you get before the next `logIn` fail in the same
+   * way. The promise resolves when the page has left its sessions, and never rejects.
    */
   logOut(): Promise<void> {
     return this.shared.login.end()
   }
 
-  /** Changes the user. It logs the former user out, and gives these credentials to the handles that you get from now on. */
+  /**
+   * Changes the user. It logs the former user out, and gives these credentials to the session handles that you get from
+   * now on.
+   */
   logIn(credentials?: Credentials): void {
     void this.logOut()
     this.shared = { ...this.shared, login: new Login(credentials) }
   }
 
-  /** Returns a handle that uses a ticket from `create`. It throws a TypeError for an invalid ticket. */
+  /**
+   * Returns a handle for the session to which `ticket` gives access. A ticket is the secret string `session.ticket` of
+   * a handle from `create`. Throws a TypeError if the ticket is malformed.
+   */
   resume<T extends AnyType = AnyType>(ticket: string): Session<T> {
     return new Session(this.shared, readTicket(ticket).id, { ticket })
   }

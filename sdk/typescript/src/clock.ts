@@ -1,4 +1,7 @@
-/** The source of time for an app's ticks and rooms. The test kit replaces it with a virtual clock. */
+/**
+ * The source of time for an app's periodic `tick` handlers and related timers. The test kit replaces it with a virtual
+ * clock.
+ */
 export interface Clock {
   /** Returns the milliseconds since some fixed moment. */
   now(): number

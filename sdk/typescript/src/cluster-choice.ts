@@ -1,6 +1,7 @@
 /**
- * Chooses the one cluster that an app serves. A restored cluster accepts the tokens of its original, so an app may reach both, and
- * clients would then write to either. The restored cluster has the higher epoch.
+ * Chooses the one cluster that an app serves. A cluster that was restored from a backup accepts the same tokens as the
+ * original, so an app may reach both. Serving both would split the clients' writes between them. The app prefers the
+ * restored cluster, which it recognizes by its higher epoch number.
  */
 export class ClusterChoice {
   readonly #replaced = new Set<string | undefined>()
@@ -8,9 +9,9 @@ export class ClusterChoice {
   #epoch = 0n
 
   /**
-   * Records the cluster that a node belongs to, and updates the choice. A cluster with a higher epoch always wins.
-   * Another cluster is chosen only while the current one is unreachable, because it may be a new cluster, as after a
-   * restart of `baton dev`.
+   * Records that the app has reached a node of the cluster `id`, and decides which cluster to serve. A cluster with a
+   * higher `epoch`, as after a restore, always replaces the current one. Any other cluster does so only if
+   * `isConnected` is false for the current one, as after `baton dev` has restarted with a new cluster.
    */
   meet(id: string, epoch: bigint, isConnected: (id: string) => boolean): void {
     if (this.#replaced.has(id)) return

@@ -54,12 +54,17 @@ export interface Range {
   limit?: number | undefined
 }
 
-/** If `more` is true, pass the number of the last item as `after` to get the next page, or as `before` in reverse. */
+/**
+ * One page of a list's items. If `more` is true, get the next page by passing the last item's number to `read` as
+ * `after`, or as `before` when reading in reverse.
+ */
 export interface ListPage<T> {
   items: { number: number; value: T }[]
   more: boolean
 }
-/** If `more` is true, pass the key of the last item as `after` to get the next page. */
+/**
+ * One page of a map's items. If `more` is true, get the next page by passing the last item's key to `read` as `after`.
+ */
 export interface MapPage<T> {
   items: { key: string; value: T }[]
   more: boolean
@@ -70,11 +75,14 @@ export interface ListReader<T> {
   get(number: number): Promise<T | undefined>
   /** Resolves to the number of items. */
   size(): Promise<number>
-  /** Resolves to the number of the last item that was appended, or 0. */
+  /** Resolves to the number of the last item that was appended, or to 0 if the list is new or was cleared. */
   last(): Promise<number>
 }
 
-/** Writes take effect with the transaction, and its later reads see them. A write that the node refuses fails the request. */
+/**
+ * A list that a handler may change. Writes are committed with the transaction, whose later reads already see them. If
+ * the node refuses a write, the whole request fails.
+ */
 export interface ListWriter<T> extends ListReader<T> {
   /** Adds an item to the end, and returns its number. */
   append(value: T): number
@@ -119,9 +127,12 @@ export type Writers<C> = {
       : never
 }
 
-/** Connects the collections of one run, or of one attempt of a task, to their node. */
+/**
+ * The interface through which a running handler or task reads and edits the session's lists and maps, which the node
+ * stores.
+ */
 export interface Channel {
-  /** Records an edit, given as JSON text. */
+  /** Records a change to a list or a map, to be sent to the node. `text` is the change as JSON. */
   edit(text: string): void
   /** Reads the selected items from the node, and resolves to what `convert` returns for them. */
   read<T>(selection: Selection, convert: (page: Page) => T): Promise<T>
@@ -142,7 +153,10 @@ export function addCollections(
   }
 }
 
-/** Returns the list in which a session keeps the pushes of a task. */
+/**
+ * Returns a reader for the values that the task `name` has emitted. `options.key` selects one of several tasks with
+ * that name.
+ */
 export function outputOf(channel: Channel, name: string, options?: { key?: string }): ListReader<any> {
   checkName('task', name)
   return new ItemList(new Items({ output: { name, key: String(options?.key ?? '') } }, false, channel), 0)
@@ -284,7 +298,10 @@ class ItemMap implements MapWriter<unknown> {
   }
 }
 
-/** Throws unless `n` is an integer. Returns `n`, or 0 if it is negative, since item numbers start at 1. */
+/**
+ * Throws unless `n` is an integer. Returns `n`, or 0 if it is negative, since item numbers start at 1. `noun` names the
+ * argument in the error message.
+ */
 function checkInteger(noun: string, n: number): number {
   if (!Number.isSafeInteger(n)) throw new InvalidValueError(`${noun} must be an integer, not ${n}`)
   return Math.max(n, 0)

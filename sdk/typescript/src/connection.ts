@@ -125,7 +125,7 @@ export class Connection {
         const { code, message } = JSON.parse(body)
         if (code) why = `${code}: ${message}`
       } catch {
-        /* The response is from a proxy. */
+        // The body is not JSON, as in a proxy's error page, so only the HTTP status is reported.
       }
       this.terminate(why, status < 500)
     })

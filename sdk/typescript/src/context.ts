@@ -1,4 +1,4 @@
-// What handlers and tasks get: `view`, `tx` and a task's context.
+// The types of the first argument of handlers and tasks: a query's `view`, a transaction's `tx`, and a task's context.
 
 import type { AnyType, Arguments, Calls, TaskOutput } from './client/types.js'
 import type { ListReader, Readers, Writers } from './collections.js'
@@ -9,7 +9,10 @@ import type { Stream, StreamEnd, StreamInfo, TaskStream } from './streams/types.
  * handler.
  */
 export interface Fence {
-  /** A fencing token of the session: it rises with each change of owner. */
+  /**
+   * A fencing token: a number that rises whenever another node takes over the session. An external system can use it to
+   * reject writes from an outdated run of a handler.
+   */
   readonly epoch: bigint
   /**
    * A key that stays the same whenever the handler runs again for the same call, occurrence of an alarm, task result or
@@ -19,15 +22,18 @@ export interface Fence {
 }
 
 export interface TaskProgress<Checkpoint = unknown> {
-  /** The number of attempts that have begun. */
+  /** How many times the task has been started, including retries. */
   readonly attempts: number
-  /** The number of values that were emitted up to the checkpoint. */
+  /** How many values the task had passed to `emit` when it saved its last checkpoint. */
   readonly outputs: number
-  /** The task's last checkpoint. It is set only in queries. */
+  /**
+   * The progress that the task has last saved with `checkpoint`, if any. Only queries get it; in other handlers it is
+   * undefined.
+   */
   readonly checkpoint: Checkpoint | undefined
 }
 
-/** What the function of a step gets. */
+/** The argument of the function that runs a workflow step. */
 export interface StepContext {
   /** The same in all attempts of the step, and different for each step. Pass it to services that deduplicate. */
   readonly idempotencyKey: string
@@ -38,7 +44,10 @@ export interface StepContext {
 export type StepFunction<Result = unknown> = (step: StepContext) => Result
 export type NamedStep = readonly [name: string, run: StepFunction]
 
-/** What a task has recorded about a step or a wait. `ok` is true if the step has a result, or the wait a value. */
+/**
+ * The recorded outcome of a task's `step`, `waitFor` or `sleep`. `ok` is true if the step has succeeded, or if a
+ * handler has ended the wait with `tx.resolve`. `value` is then the result.
+ */
 export type StepOutcome<Value = any> = (
   { readonly ok: true; readonly value: Value } | { readonly ok: false; readonly value?: undefined }
 ) & {
@@ -50,15 +59,24 @@ export type StepOutcome<Value = any> = (
   readonly pending?: true
 }
 
-/** A user of a session with all its tabs, or one anonymous tab. */
+/**
+ * A participant in a session: either a logged-in user, however many browser tabs the user has connected, or a single
+ * anonymous tab.
+ */
 export interface Member {
-  /** Unique within the session, and the same in all sessions for a user. For most users it equals `identity`. */
+  /**
+   * The member's id, unique within the session. A user's id is the same in all sessions: it equals `identity`, with
+   * another ~ in front if that begins with ~. An anonymous member has the id of its tab.
+   */
   readonly id: string
-  /** The user's name, or the empty string. */
+  /** The user's name, or '' if the member is anonymous. */
   readonly identity: string
 }
 
-/** The member that makes a request, and the id of its tab. `tab` is empty for a request over HTTP that names no tab. */
+/**
+ * The session member that makes a request. `tab` is the id of the browser tab that sent the request, or '' for an HTTP
+ * request that carries no tab id.
+ */
 export interface Caller extends Member {
   readonly tab: string
 }
@@ -69,7 +87,10 @@ export interface Caller extends Member {
  */
 export type Recipient = Member | { readonly tab: string } | string
 
-/** The names that a session type declares, each with the type of the values that a handler passes. */
+/**
+ * What the compiler knows about a session type: the names of its push topics, alarms, tasks, signals and streams, each
+ * with the type of its values, and the type of its `memory` object.
+ */
 export interface Declared {
   topics: object
   alarms: object
@@ -79,7 +100,11 @@ export interface Declared {
   memory: unknown
 }
 
-/** Accepts all names and values. It is the default, so that a function with a `Tx<State>` takes the `tx` of any type. */
+/**
+ * The default for the type parameter `D` of `Tx`, `View` and `Live`. It turns off the compiler's checks of push topics,
+ * alarms, tasks, signals and streams, so that a helper function with a parameter `Tx<State>` accepts the `tx` of any
+ * session type with that state.
+ */
 export interface Undeclared {
   topics: any
   alarms: any
@@ -99,11 +124,11 @@ type Optional<Value, Rest extends unknown[] = []> = undefined extends Value
 export type View<S, C = {}, D extends Declared = Undeclared> = ViewMembers<S, D> & Readers<C>
 
 export interface ViewMembers<S, D extends Declared = Undeclared> {
-  /** This run's own copy of the state. A query's changes to it are dropped. */
+  /** The handler's private copy of the session's state. If a query changes the copy, the changes are discarded. */
   readonly state: Readonly<S>
   /** The session's id, such as `cart:7`. */
   readonly session: string
-  /** The caller's identity, or the empty string. */
+  /** The name of the user on whose behalf the handler runs, or '' if there is none, as for an anonymous caller. */
   readonly identity: string
   /**
    * The member that sent the call, query or stream message. Undefined if a back end or another session sent it, and in
@@ -112,7 +137,7 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   readonly member: Caller | undefined
   /**
    * The session's members, sorted by id. If the type has `onJoin` or `onLeave`, these are the members that have joined
-   * successfully and have not left. Otherwise they are the members that are attached at this moment.
+   * successfully and have not left. Otherwise they are the members that are connected at this moment.
    */
   readonly members: readonly Member[]
   /** The handler's span as a W3C traceparent, if the node traces. Make it the parent of your own spans. */
@@ -121,7 +146,10 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   readonly signal: AbortSignal
   /** Returns the progress of a task, or undefined if it is not running. */
   task<Checkpoint = unknown>(name: NameIn<D['tasks']>, options?: Keyed): TaskProgress<Checkpoint> | undefined
-  /** Returns the values of a task's pushes so far. They are kept until the handler that ends the task has returned. */
+  /**
+   * Returns a reader for the values that the task `name` has emitted so far. The values are deleted once the task's
+   * `done` handler, or a handler that cancels the task, has returned.
+   */
   output(name: NameIn<D['tasks']>, options?: Keyed): ListReader<TaskOutput>
   /**
    * Resolves to the outcomes of a task's steps and waits by name, as they were when this handler began. A step in its
@@ -136,7 +164,7 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
 
 /** An option that distinguishes several alarms or tasks with the same name. */
 export interface Keyed {
-  /** Any text of up to 256 bytes. The default is empty. */
+  /** Distinguishes alarms or tasks that have the same name: any text of up to 256 bytes. The default is ''. */
   key?: string
 }
 
@@ -147,7 +175,10 @@ export type AlarmOptions<Input = unknown> = Keyed & { everyMs?: number } & (
   (undefined extends Input ? { input?: Input } : { input: Input })
 
 export interface Pusher<Topics = any> {
-  /** Sends a value with a topic, durably and in order. A topic has 1 to 64 letters, digits and any of `_.-`. */
+  /**
+   * Sends a value to clients under a topic. Pushes are stored with the transaction, and arrive in order. A topic has 1
+   * to 64 letters, digits and any of `_.-`.
+   */
   push<Name extends NameIn<Topics>>(topic: Name, ...value: Optional<Topics[Name]>): void
 }
 
@@ -171,12 +202,12 @@ export interface Live<D extends Declared = Undeclared> extends Signaller<D['sign
   readonly memory: D['memory']
   /** The members that are connected at this moment, with one entry for each tab. */
   readonly members: readonly Caller[]
-  /** Sends signals to one member or tab. */
+  /** Returns an object whose `sendSignal` reaches only `recipient`: one member of the session, or one browser tab. */
   to(recipient: Recipient): Signaller<D['signals']>
   /**
-   * Runs one of the session's `calls`, which may be internal, in a transaction. Use it to make a change durable. Calls
-   * run in order, each at most once. The promise rejects with the handler's AppError; with `too_many` if 30 calls are
-   * pending; or with `client_gone` if this app no longer runs the session, in which case the outcome is unknown.
+   * Runs one of the session's `calls`, even one marked `internal`, in a transaction. Use it to make a change durable.
+   * Calls run in order, each at most once. The promise rejects with the handler's AppError; with `too_many` if 30 calls
+   * are pending; or with `client_gone` if this app no longer runs the session, in which case the outcome is unknown.
    */
   call(name: string, input?: unknown): Promise<any>
 }
@@ -213,7 +244,10 @@ export type Tx<S, C = {}, D extends Declared = Undeclared> = TxMembers<S, D> & W
 
 export interface TxMembers<S, D extends Declared = Undeclared>
   extends ViewMembers<S, D>, Pusher<D['topics']>, Signaller<D['signals']> {
-  /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
+  /**
+   * The session's state. Change its fields in place, or assign them. Assigning undefined deletes the stored value, so
+   * the field has its declared default again.
+   */
   readonly state: S
   /**
    * The object that the type's `memory` function has built. Accessing this property counts as changing the object, so
@@ -223,7 +257,7 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   readonly memory: D['memory']
   /**
    * Returns the session's `memory` object for reading only. Use it for checks that may throw: a handler that throws
-   * after accessing `tx.memory` causes a rebuild.
+   * after accessing `tx.memory` causes the object to be discarded and rebuilt from the stored state.
    */
   peekMemory(): D['memory']
   readonly fence: Fence
@@ -232,9 +266,9 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   /** Makes private pushes, which only the recipient can read: `tx.to(member).push('hand', cards)`. */
   to(recipient: Recipient): Pusher<D['topics']> & Signaller<D['signals']>
   /**
-   * Sends messages, which run calls of the session `id`: `tx.send(lobby, 'lobby:main').finished(score)`. A message
-   * takes effect once and in order, after this transaction, or else is passed to the sender's `onFailure`. The call's
-   * reply is dropped.
+   * Sends messages, which run calls of the session `id`: `tx.send(lobby, 'lobby:main').finished(score)`. Messages are
+   * delivered once and in order, after this transaction has committed. A message that is undeliverable or refused is
+   * passed to the sender's `onFailure`. The call's reply is dropped.
    */
   send<T extends AnyType>(type: T, id: string, options?: SendOptions): Messages<T>
   /** Sends messages to a session whose type this app does not import: `tx.send<typeof lobby>('lobby:main')`. */
@@ -247,8 +281,9 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   /** Cancels a task, and returns whether it was running. Its `done` handler does not run. */
   cancelTask(name: NameIn<D['tasks']>, options?: Keyed): boolean
   /**
-   * Ends a task's wait or sleep with a value of up to 1008 KiB, by default null. The task need not be waiting yet. The request fails
-   * with `wait_ended` if the wait was resolved or has timed out, or if the task is not running. The handler cannot catch that.
+   * Wakes `task` from its `waitFor` or `sleep` named `wait`. `waitFor` returns `value`, which has up to 1008 KiB and is
+   * null by default. The task need not be waiting yet. The request fails with `wait_ended` if the wait was already
+   * resolved or has timed out, or if the task is not running. The handler cannot catch that error.
    */
   resolve(task: NameIn<D['tasks']>, wait: string, value?: unknown, options?: Keyed): void
   /**
@@ -259,34 +294,47 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   /** The session's open streams. */
   readonly streams: readonly AnyStream<D['streams']>[]
   /**
-   * Disconnects a user whom `authorize` has admitted. The user's attachments end when the transaction commits, and get
-   * none of this handler's pushes. The user's next request runs `authorize` again, so also change the state on which
-   * `authorize` decides. Tickets stay valid. The user's tag is removed from the session's listing.
+   * Disconnects a user whom `authorize` has admitted. The user's clients are disconnected when the transaction commits,
+   * and get none of this handler's pushes. The user's next request runs `authorize` again, so also change the state on
+   * which `authorize` decides. A user who holds the session's ticket (its access secret) can still use that. The tag
+   * `user:NAME` is removed from the session, so `client.list` no longer finds the session under that tag.
    */
   expel(user: string | Member): void
   /**
-   * Sets how the session appears in `client.list`. A listing without tags removes the session from the lists of all
-   * tags. `client.list` does not run `authorize`, so remove a user's tag when you withdraw the user's access. `expel`
-   * does that, unless the handler sets the tag again afterwards.
+   * Sets the tags under which `client.list` finds this session, and the sort key and summary that it returns. With no
+   * tags, no search by tag finds the session. `client.list` does not run `authorize`, so remove the tag `user:NAME`
+   * when you withdraw that user's access. `expel` removes the tag too, unless the handler sets it again afterwards.
    */
   setListing(listing: Listing): void
   /** Deletes the session. */
   destroy(): void
 }
 
-/** How a session appears in `client.list`. Beyond its limits, the request fails with `too_many` or `value_too_large`. */
+/**
+ * How a session appears in `client.list`. If a field exceeds its limit, the request that calls `tx.setListing` fails
+ * with `too_many` or `value_too_large`.
+ */
 export interface Listing {
-  /** Up to 32 tags of 1 to 261 bytes. The user ada may list the tag `user:ada`. Only back ends may list other tags. */
+  /**
+   * The tags under which `client.list` finds the session: up to 32 tags of 1 to 261 bytes. The user ada may list the
+   * tag `user:ada`. Only back ends may list other tags.
+   */
   tags: readonly string[]
   /** The sort key: a safe integer, such as `Date.now()`. `client.list` yields the highest first. The default is 0. */
   order?: number
-  /** Up to 1 KiB of JSON. Whoever may list one of the tags can read it. */
+  /**
+   * A value that `client.list` returns with the session, such as a title: up to 1 KiB of JSON. Anyone who may list one
+   * of the session's tags can read it.
+   */
   summary?: unknown
 }
 
-/** The transaction of `migrate`. */
+/** The `tx` of the `migrate` hook, which converts a session's stored data from an older `stateVersion`. */
 export type MigrationTx<C = {}, D extends Declared = Declared> = Tx<Record<string, any>, C, D> & {
-  /** Gives the session the `ttlSeconds` of its type, even if its own TTL is longer. */
+  /**
+   * Sets the session's time to live to the `ttlSeconds` that its type now declares. Without this call, an existing
+   * session keeps a longer time to live.
+   */
   shortenTTL(): void
 }
 
@@ -305,7 +353,10 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
   readonly identity: string
   /** The number of this attempt, starting at 1. In a workflow, the count restarts for each step. */
   readonly attempt: number
-  /** The same for all attempts. Pass it to services that deduplicate. */
+  /**
+   * A key that is the same in all attempts of this task. Pass it to external services, so that they can ignore repeated
+   * requests.
+   */
   readonly idempotencyKey: string
   /** The attempt's span as a W3C traceparent, if the node traces. */
   readonly traceparent?: string | undefined
@@ -322,17 +373,24 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
    * 50 ms can share one commit.
    */
   emit(value: unknown): Promise<void>
-  /** Returns the values of a task's pushes that are committed, also those of earlier attempts. */
+  /**
+   * Returns a reader for the values that the task `name` has emitted, including in earlier attempts. Only committed
+   * values are visible.
+   */
   output(name: string, options?: Keyed): ListReader<TaskOutput>
   /**
-   * Runs a handler of the session, which may be internal, after the values that were emitted earlier. Each call takes
-   * effect once, but a later attempt of the task may make the call again. The promise rejects with the handler's
-   * AppError, or with `task_superseded` if the task was cancelled or a later attempt has begun.
+   * Runs the session's call or query `name`, even one marked `internal`, and resolves to its reply. The handler runs
+   * after the task's earlier `emit` calls have been applied. Each call takes effect once, but a later attempt of the
+   * task may make the call again. The promise rejects with the handler's AppError, or with `task_superseded` if the
+   * task was cancelled or a later attempt has begun.
    */
   call(name: string, input?: unknown): Promise<any>
   /** Saves progress for later attempts, and resolves when it is committed. */
   checkpoint(value: Checkpoint): Promise<void>
-  /** Returns a stream, by the id that a handler has passed to the task. Only handlers can close it. */
+  /**
+   * Returns an object through which the task sends messages on a client's open stream. `id` is the stream's id, which a
+   * handler must pass to the task. A task cannot close a stream.
+   */
   stream(id: string): TaskStream<Outgoing, Checkpoint>
   /** Resolves to a copy of the session's present state. */
   state(): Promise<S>
@@ -345,9 +403,9 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
    * last attempt, the step rejects with an AppError that has only the code and the message of the error. If it is not
    * caught, that error ends the task without a retry.
    *
-   * Await each step or wait before you begin the next. Until the last one has ended, read, call and emit only inside
-   * steps. Otherwise the task ends with `step_misuse`. If the attempt ends during the step, for example to be retried,
-   * the promise never settles.
+   * Await each step or wait before you begin the next. Until the task's last step or wait has ended, read the session
+   * and use `call` and `emit` only inside steps. Otherwise the task ends with `step_misuse`. If the attempt ends during
+   * the step, for example to be retried, the promise never settles.
    */
   step<Result>(name: string, run: StepFunction<Result>): Promise<Awaited<Result>>
   /**
@@ -359,15 +417,18 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
     steps: Steps,
   ): Promise<{ -readonly [Index in keyof Steps]: ResultOf<Steps[Index]> }>
   /**
-   * Runs the session's handler `call`, which may be internal, as a workflow step, and resolves to the handler's reply.
-   * The handler takes effect once, however often the task runs. An AppError of the handler fails the step without a
-   * retry.
+   * Runs the session's handler `call`, even one marked `internal`, as the workflow step `name`, and resolves to the
+   * handler's reply. The handler takes effect once, however often the task runs. An AppError of the handler fails the
+   * step without a retry.
    */
   commit<Reply = any>(name: string, call: string, input?: unknown): Promise<Reply>
   /**
-   * Resolves to the value that a handler gives to `tx.resolve`, before or during the wait, or to undefined after the timeout of up to
-   * ten years. Nothing checks the value's type. The attempt ends here, and no `finally` runs. When the wait has ended, the task runs
-   * again from its start.
+   * Pauses the task until a handler calls `tx.resolve` for the wait `name`, and resolves to the value that the handler
+   * passed, whose type is not checked. The handler may also do so before the wait begins. Resolves to undefined after
+   * `timeoutMs`, which may be up to ten years.
+   *
+   * To pause, the task's function is abandoned here, without running `finally` blocks. When the wait has ended, the
+   * function runs again from its start, and completed steps return their recorded results.
    */
   waitFor<Value = unknown>(name: string, options: { timeoutMs: number }): Promise<Value | undefined>
   /**
@@ -393,26 +454,29 @@ export type TaskOutcome<Result> =
 
 /**
  * The argument of `onFailure`. It describes an alarm, a task's `done` or a stream's `close` that has failed and will
- * not be retried, or a message to another session that has had no effect.
+ * not be retried, or a message to another session that could not be delivered or was refused.
  */
 export type FailedWork = {
-  /** The name of the alarm, the task, the stream, or the receiver's call. */
+  /**
+   * The name of the alarm, task or stream that has failed. For a message from `tx.send`, the name of the call that it
+   * should have run.
+   */
   readonly name: string
-  /** The key of the alarm or task, or the empty string. */
+  /** The `key` option with which the alarm was set or the task was started, or '' if there was none. */
   readonly key: string
   readonly input: unknown
   /**
-   * The error of the handler's last run, or the reason why a message has had no effect. `error.message` has up to 256
-   * bytes.
+   * The error of the handler's last run, or the reason why a message to another session was undeliverable or refused.
+   * `error.message` has up to 256 bytes.
    */
   readonly error: { readonly code: string; readonly message: string }
 } & (
   | { readonly kind: 'alarm'; readonly outcome?: undefined; readonly to?: undefined }
-  /** `outcome` is the argument with which `done` has failed. */
+  /** A task's `done` handler has failed. `outcome` is the task's result or error, as it was passed to `done`. */
   | { readonly kind: 'task'; readonly outcome: TaskOutcome<unknown>; readonly to?: undefined }
-  /** `to` is the id of the receiver. */
+  /** A message from `tx.send` was undeliverable or refused. `to` is the id of the session to which it was sent. */
   | { readonly kind: 'message'; readonly outcome?: undefined; readonly to: string }
-  /** `stream` and `end` are the arguments with which the hook `close` has failed. */
+  /** A stream's `close` hook has failed. `stream` and `end` are the arguments that the hook got. */
   | {
       readonly kind: 'stream'
       readonly outcome?: undefined

@@ -29,7 +29,10 @@ export interface CallOptions {
 }
 
 export interface TaskOptions<Result, Done = Tx<any>> {
-  /** Applies the outcome to the session, exactly once. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
+  /**
+   * Runs in a transaction when the task has ended, to apply the task's result or error to the session exactly once. If
+   * `done` throws, it is retried. If it keeps failing, the session type's `onFailure` hook is called.
+   */
   done?: (tx: Done, outcome: TaskOutcome<Result>) => unknown
   /**
    * The maximum number of attempts of the task, or of each step in a workflow. The default is 5. Even with 1, the task
@@ -38,12 +41,14 @@ export interface TaskOptions<Result, Done = Tx<any>> {
   attempts?: number
   /** The time limit of one attempt, or of one attempt of a step. The default is ten minutes. */
   timeoutMs?: number
-  /** The delay before the second attempt, which then grows. The default is one second. */
+  /**
+   * The delay before the first retry of a failed task or step. Later retries wait longer. The default is one second.
+   */
   backoffMs?: number
 }
 
-// These are function types, and not interfaces. TypeScript then resolves `call(…)` after the `state` beside
-// it, and so infers the type of `tx.state`.
+// Handler, Validated and Task must be function types, not interfaces. Only then does TypeScript check a `call(…)` in a
+// session definition after the definition's `state`, and so infer the type of `tx.state`.
 export type Handler<Context, Input, Reply> = {
   (context: Context, input: Input): Reply
   readonly internal?: boolean
@@ -88,7 +93,8 @@ export function query(...args: unknown[]): unknown {
 }
 
 function declareHandler(args: unknown[]): unknown {
-  // Some schemas are functions, too.
+  // Use isSchema rather than typeof to tell a schema from the handler, because some libraries' schemas are functions
+  // too.
   const schema = isSchema(args[0]) ? args.shift() : undefined
   const [handler, options] = args as [unknown, CallOptions?]
   if (typeof handler !== 'function' || typeof options === 'function') {
@@ -185,7 +191,7 @@ export interface Lifetime {
   ttlSeconds: number | 'never'
 }
 
-/** The parts of a definition that determine the types of `tx` and `view`. */
+/** The parts of a session definition that determine the types of `tx` and `view`. */
 export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
   /** The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. */
   state?: S
@@ -194,36 +200,56 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
    * release of your app cannot read. Nodes never give an app a session whose version is higher than the app's.
    */
   stateVersion?: number
-  /** Lists and maps, for what is too large for the state. Each is a property of `tx`, `view` and a task's context. */
+  /**
+   * Lists and maps, for data that is too large for `state`. Each is a property of `tx`, `view` and a task's context.
+   */
   collections?: C
-  /** The topics of pushes, each with a schema or a `shape`. If it is present, no other topic can be pushed. */
+  /**
+   * The topics that handlers may pass to `tx.push`, each with a schema or a `shape<T>()` for its values. Without this
+   * option, any topic may be pushed.
+   */
   topics?: Topics
-  /** A schema or a `shape` for each alarm and task that takes an input. */
+  /**
+   * The input types of alarms and tasks, by name. Each is a schema, or `shape<T>()` for a type that is not checked at
+   * run time.
+   */
   inputs?: Inputs
-  /** The signals, each with a schema, a `shape` or `relay()`. Members may send those that are relayed or have a handler in `onSignal`. */
+  /**
+   * The session's signals (messages that are not stored) by name, each with a schema, `shape<T>()` or `relay<T>()` for
+   * its values. Clients may send only the signals that have a handler in `onSignal`, and those declared with `relay`,
+   * which go straight to the other clients.
+   */
   signals?: Signals
-  /** The `shape` of the presence of a tab. Presence does not pass through the app, so nothing checks its values. */
+  /**
+   * The type of the value that each client shows to the others with `setPresence`, such as a cursor position. Declare
+   * it with `shape<T>()`. The values do not pass through the app, so nothing checks them at run time.
+   */
   presence?: Presence
   /**
    * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. The
-   * function runs when the object is first used, and again after a crash, a deploy, a move or an idle time. Write
-   * `memory` above the handlers, so that the compiler can infer the object's type for them. When the app drops the
-   * object, it calls the object's `Symbol.dispose` or `Symbol.asyncDispose`, if there is one.
+   * function runs when the object is first used, and again after a crash, a deploy, a move of the session to another
+   * node, or a period without use. Write `memory` above the handlers, so that the compiler can infer the object's type
+   * for them. When the app drops the object, it calls the object's `Symbol.dispose` or `Symbol.asyncDispose`, if there
+   * is one.
    */
   memory?: (view: View<Or<S, {}>, Or<C, {}>>) => M | Promise<M>
 }
 
-/** The hooks of a definition, whose transactions have the type `Context`. Each takes effect once. */
+/**
+ * The lifecycle hooks of a session type. `Context` is the type of their `tx`. A hook may be retried, but its changes
+ * are committed only once for each event.
+ */
 export interface Hooks<Context> {
   /**
    * Runs once for each new session, whoever opens it, before `authorize` and all other handlers. `tx.identity` is the
-   * opener. If the hook throws, requests fail with `upgrade_failed`, and the hook is retried. It never runs for a
-   * session that was created before you added the hook.
+   * user who has created the session. If the hook throws, requests fail with `upgrade_failed`, and the hook is retried.
+   * It never runs for a session that was created before you added the hook.
    */
   onCreate?: (tx: Context) => unknown
   /**
-   * Runs when a member's first tab joins, before its calls. `tx.members` has the member already. If it throws, the member is refused:
-   * the join and its calls fail with the AppError, or with `permission_denied` after any other error.
+   * Runs when a member's first browser tab joins the session, before any call from that tab. `tx.members` already
+   * includes the member. If the hook throws, the member is refused: the join and the tab's calls fail with the thrown
+   * AppError, or with `permission_denied` after any other error.
    */
   onJoin?: (tx: Context, member: Member) => unknown
   /** Runs when a member's last tab has left, or has been without a connection for three seconds, and its streams have closed. */
@@ -231,9 +257,9 @@ export interface Hooks<Context> {
   /** Runs when the session's TTL has passed. The session then ends, unless the hook sets an alarm or starts a task. */
   onExpiry?: (tx: Context) => unknown
   /**
-   * Runs for an alarm, a `done` handler or a stream's `close` that has failed six times, or permanently, and for a
-   * message that has had no effect. Without this hook, or if it throws, the session keeps the failed work until an
-   * operator retries or discards it.
+   * Runs when an alarm, a task's `done` or a stream's `close` has failed six times or has thrown a permanent error, and
+   * when a message from `tx.send` could not be delivered or was refused by the receiving session. Without this hook, or
+   * if it throws, the session keeps the failed work until an operator retries or discards it.
    */
   onFailure?: (tx: Context, failure: FailedWork) => unknown
 }
@@ -243,13 +269,16 @@ type Alarm<Context, Input> = (tx: Context, input: Input, alarm: { readonly key: 
 
 type OutgoingOf<Stream> = Stream extends { send(message: infer Outgoing): void } ? Outgoing : never
 
-/** The handlers of a definition. `S`, `C` and `D` are as in `Tx`. */
+/**
+ * The handlers of a session definition. `S` is the type of the state, `C` that of the collections, and `D` has the
+ * declared topics, alarms, tasks, signals and streams.
+ */
 export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries>
   extends Hooks<Tx<S, C, D>>, LoginHooks<S, C> {
   /**
-   * Converts a session of the lower version `from`, once and in one commit, before any other handler gets it.
-   * `tx.state` has the fields as they are stored, without defaults; `delete` removes one. If `migrate` throws, requests
-   * fail with `upgrade_failed`, and `migrate` is retried.
+   * Converts a session's stored data from the older `stateVersion` `from` to the current one, in one commit, before any
+   * other handler sees the data. `tx.state` has the fields as they are stored, without defaults; `delete` removes one.
+   * If `migrate` throws, requests fail with `upgrade_failed`, and `migrate` is retried.
    */
   migrate?: (tx: MigrationTx<C, D>, from: number) => unknown
   calls?: Calls & Handlers<Tx<S, C, D>>
@@ -272,14 +301,21 @@ type SignalHandler<Context, Value> = (live: Context, value: Value, from: Caller)
  * members, and the hook that saves their changes.
  */
 export interface LiveCode<S, C, D extends Declared, Signals> {
-  /** Handles the signals of members. A value that its schema rejects is dropped and logged. */
+  /**
+   * The handlers for the signals that clients send with `sendSignal`, by name. If the signal's schema rejects a value,
+   * the signal is dropped and the error is logged.
+   */
   onSignal?: { [Name in keyof Signals]?: SignalHandler<Live<D>, Parsed<Signals[Name]>> }
-  /** `run` is called `hz` times a second, at most 120. */
+  /**
+   * A periodic handler, such as a game loop. While the session has members, `run` is called `hz` times a second. `hz`
+   * is at most 120.
+   */
   tick?: { hz: number; run: (live: Live<D>) => unknown }
   /**
-   * Copies the memory into the state. It runs at the end of each handler that has used `tx.memory`, in the same commit.
-   * To save the changes of ticks and signal handlers, it also runs before a planned move, before the app shuts down,
-   * and before the last member's `onLeave`.
+   * Copies what must survive a crash from the in-process object `tx.memory` into the durable `tx.state`. It runs at the
+   * end of each handler that has used `tx.memory`, in the same commit. To save the changes of ticks and signal
+   * handlers, it also runs before a planned move of the session to another node, before the app shuts down, and before
+   * the last member's `onLeave`.
    */
   saveMemory?: (tx: Tx<S, C, D>) => unknown
 }
@@ -347,12 +383,16 @@ export interface Definition<
     >
 }
 
-/** An adapter's definition may have a function under this key. It gets the `tx` of each call, alarm and hook before the handler does. */
+/**
+ * The key of an optional function in a session definition, for library integrations such as yjs.ts. The function is
+ * called with the `tx` of each call, alarm and hook, just before the handler runs.
+ */
 export const beforeHandler = Symbol('beforeHandler')
 
 /**
- * The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a
- * union of names. `streams` has the argument and message types of each stream.
+ * The TypeScript types that are inferred from a session definition, so that clients and tests can be type-checked.
+ * `topics` has the type of each topic's pushes, `tasks` is the union of the task names, and `streams` has the argument
+ * and message types of each stream.
  */
 export interface Types {
   state: any
@@ -471,7 +511,8 @@ export class SessionType<T extends Types = Types> {
   }
 }
 
-// The members of Tx and TaskContext.
+// The built-in properties of Tx and TaskContext. A collection cannot have one of these names, because it becomes a
+// property of the same objects.
 const reservedNames = new Set(
   (
     'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +

@@ -33,12 +33,15 @@ const requestKinds = new Set(['call', 'query', 'stream_open', 'stream_message', 
 
 const toAppError = (failure: Failure | undefined) => failure && new AppError(failure.code, failure.message)
 
-/** Executes the runs, tasks and rooms of one connection. */
+/**
+ * Executes the work that one node sends to this app: handler runs, tasks, and rooms (a session's ticks and signal
+ * handlers).
+ */
 export class Dispatcher {
   readonly rooms: Rooms
   readonly #usage: Usage
   readonly #active = new Map<number, Cancellation>()
-  readonly #leases = new Map<number, Lease>() // the memory that each active run holds, by run id
+  readonly #leases = new Map<number, Lease>() // each active handler run's hold on its session's `memory` object, by run id
   // The callbacks that wait for a response of the node, by the id of the run or task. Each has at most one request
   // pending.
   readonly #pending = new Map<number, (error?: Error, page?: Page) => void>()
@@ -84,7 +87,8 @@ export class Dispatcher {
 
   #startRun(run: RunMessage): void {
     const { cache } = this.runtime
-    // Login hooks bypass the cache, so that a user who has no access cannot evict a cached state.
+    // `authorize` and `authorizeOpen` bypass the state cache, so that a user who has no access cannot evict a cached
+    // state.
     let state = isLogin(run) ? noState : cache.get(run.session, run.version)
     if (run.state && !isLogin(run)) {
       state = toState(run.state)
@@ -117,7 +121,7 @@ export class Dispatcher {
   #cancel(id: number, why: string): void {
     this.rooms.end(id)
     const cancellation = this.#active.get(id)
-    if (!cancellation) return void this.#pending.delete(id) // a read that the handler did not await
+    if (!cancellation) return void this.#pending.delete(id) // the handler has ended; forget any read that it left pending
     this.#end(id)
     cancellation.cancel(why)
     if (this.#pending.has(id)) this.#settle(id, cancellation.signal.reason)
@@ -143,8 +147,8 @@ export class Dispatcher {
     )
   }
 
-  // Tells the node that a run or task with `isolate` begins, so that the node can attribute a crash to it. Returns
-  // false if the work was cancelled.
+  // Tells the node that the handler run or task `id`, which is suspected of crashing apps, begins now. If this process
+  // dies, the node then knows the cause. Resolves to false if the work was cancelled.
   async #announceStart(id: number, cancellation: Cancellation): Promise<boolean> {
     if (cancellation.cancelled) return false
     this.outbox.send(`{"type":"started","id":${id}}`)
@@ -205,7 +209,8 @@ export class Dispatcher {
     await this.outbox.written()
   }
 
-  // Sends a result, and returns true, unless the work was cancelled or the result is too large.
+  // Sends the JSON text `result` of a handler or task to the node, and returns true. Returns false if the work was
+  // cancelled, or if the result is too large, in which case an error is sent instead.
   #succeed(work: RunMessage | TaskMessage, result: string): boolean {
     if (!this.#active.has(work.id)) return false
     if (result.length > maxMessageBytes / 4 && Buffer.byteLength(result) + '[]'.length > maxMessageBytes) {
@@ -229,8 +234,8 @@ export class Dispatcher {
       this.runtime.log.error(`baton: ${kind} ${work.name} of ${JSON.stringify(work.session)} threw:`, thrown)
   }
 
-  // Sends a result, and ends the work. Unless it is large, a run's result also reports which sessions' memories have
-  // lost unsaved changes.
+  // Sends the result of a handler or task to the node, and marks the work as ended. If a handler's result leaves room
+  // in the message, the message also lists the sessions whose `memory` object was dropped with unsaved changes.
   #sendResult(work: RunMessage | TaskMessage, result: string): void {
     const losses = work.type === 'run' && result.length < maxMessageBytes / 4 && this.runtime.memories.takeLosses()
     this.outbox.send(losses ? `${result.slice(0, -1)},"losses":${losses}}` : result)

@@ -4,12 +4,12 @@ import { runHasEnded } from './strays.js'
 
 /**
  * Reads from a collection at the node. `edits` are the run's unsent edits as JSON texts, which the node applies first.
- * `isLoad` is true if the read is for building the session's memory.
+ * `isLoad` is true if the read is for building the session's `memory` object.
  */
 export type Fetch = (selection: Selection, edits: readonly string[], isLoad?: boolean) => Promise<Page>
 
-// The limit on one run's edits, as JSON. It leaves room for the 3 MiB of values that the node accepts from a handler,
-// which take 4 MiB in base64.
+// The size limit of one handler's changes to lists and maps, as JSON. It leaves room for the 3 MiB of values that the
+// node accepts from a handler, which take 4 MiB in base64.
 const maxEditBytes = 6 << 20
 
 /**
@@ -64,7 +64,10 @@ export class Edits {
       throw new Error('the handler has returned before a read of a collection had ended: await the read')
   }
 
-  /** Refuses further reads, and returns the unsent edits, which belong in the run's result. */
+  /**
+   * Called when the handler has ended. Makes further reads fail, and returns the collection edits that were not sent
+   * yet, which the caller must send with the handler's result.
+   */
   end(): readonly string[] {
     this.#ended = true
     return this.#unsent

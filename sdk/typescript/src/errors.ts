@@ -2,9 +2,9 @@ import { checkName, type Failure } from './protocol.js'
 import { InvalidValueError, isRefusal } from './refusals.js'
 
 /**
- * Refuses a request with a code that clients can compare, such as `sold_out`. Nothing is changed.
- * Clients get `application_error` with this code and message. With `permanent`, an alarm or a task is
- * not retried. A code has 1 to 64 letters, digits and any of `_.-`.
+ * Throw an AppError in a handler to refuse the request with a code that clients can compare, such as `sold_out`. The
+ * handler's changes are discarded. Clients get `application_error` with this code and message. With `permanent`, an
+ * alarm or a task is not retried. A code has 1 to 64 letters, digits and any of `_.-`.
  */
 export class AppError extends Error {
   override name = 'AppError'
@@ -21,7 +21,10 @@ export class AppError extends Error {
   }
 }
 
-/** Fails an alarm or a task without a retry. Its code is `handler_error`. */
+/**
+ * Throw a PermanentError in an alarm or a task to make it fail without a retry. The failure is reported with the code
+ * `handler_error`.
+ */
 export class PermanentError extends Error {
   override name = 'PermanentError'
 }
@@ -32,12 +35,12 @@ const maxCauses = 8
 const maxErrorsVisited = 1000
 
 /**
- * Converts a thrown value to the Failure that is sent to the node. The stack is not sent, and of the causes only the
- * codes are.
+ * Converts a thrown value to the Failure that is sent to the node. The Failure has no stack, and only the codes of the
+ * error's causes.
  *
- * An AppError keeps its code. With `isRequest`, as for a call or a query, so does an InvalidValueError or a LimitError,
- * even a wrapped one, because the caller may be a task and does not see the causes. Anything else becomes
- * `handler_error`.
+ * An AppError keeps its code. `isRequest` is true if a caller gets the error, as for a call or a query. Callers do not
+ * see causes, so the code of an InvalidValueError or a LimitError is then kept too, even if another error wraps it.
+ * Anything else gets the code `handler_error`.
  */
 export function toFailure(thrown: unknown, isRequest = false): Failure {
   const errors = listCauses(thrown)

@@ -2,7 +2,10 @@ import { randomUUID } from 'node:crypto'
 import { SessionType } from './define.js'
 import { checkName } from './protocol.js'
 
-/** Returns the JSON text of an app's first message. It throws a TypeError for an invalid type or name. */
+/**
+ * Returns the JSON text of the `hello` message, in which an app tells a node its session types and their handlers.
+ * Throws a TypeError if an entry of `types` has an invalid name, or is not a result of `defineSession`.
+ */
 export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: string, version: string): string {
   const describe = <T>(map: ReadonlyMap<string, T>, describeValue: (value: T, name: string) => object) =>
     Object.fromEntries([...map].map(([name, value]) => [name, describeValue(value, name)]))
@@ -44,12 +47,18 @@ export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: st
   })
 }
 
-/** Reports whether the memory may hold what cannot be built again from the state. */
+/**
+ * Reports whether a session type's `memory` object may hold unsaved changes, rather than being only a cache of the
+ * stored state.
+ */
 function hasLiveMemory({ saveMemory, tick, signalHandlers }: SessionType): boolean {
   return Boolean(saveMemory || tick || signalHandlers.size > 0)
 }
 
-/** Lists the signals that members may send. */
+/**
+ * Returns the part of the `hello` message that lists the signals that clients may send: those that the node relays to
+ * other clients, and those with a handler.
+ */
 function describeSignals({ signals, signalHandlers }: SessionType): object {
   const relayed = [...signals].filter(([, schema]) => 'relayed' in schema).map(([name]) => [name, { relay: true }])
   return Object.fromEntries([...relayed, ...[...signalHandlers.keys()].map(name => [name, {}])])

@@ -14,7 +14,10 @@ export function encode(value: unknown, subject: string): string | undefined {
   return encodeChecked(value, subject, true)
 }
 
-/** Like `encode`, but also accepts objects without a prototype. It is meant for values that only clients read. */
+/**
+ * Returns the JSON text of a value as `encode` does, but also accepts objects without a prototype. Use it for values
+ * that go to clients, and that no handler reads back.
+ */
 export function encodeForClients(value: unknown, subject: string): string | undefined {
   return encodeChecked(value, subject, false)
 }
@@ -31,7 +34,10 @@ function encodeChecked(value: unknown, subject: string, isStored: boolean): stri
   return hasNegativeZero ? stringifyExactly(value) : JSON.stringify(value)
 }
 
-/** Like `encode`, but throws for undefined. */
+/**
+ * Returns the JSON text of a value. Throws a TypeError that names `subject` if the value is undefined, or if JSON
+ * cannot represent it exactly.
+ */
 export function encodeDefined(value: unknown, subject: string): string {
   if (value === undefined) throw new InvalidValueError(`${subject} is not JSON: it is undefined; use null`)
   return encode(value, subject)!
@@ -61,7 +67,10 @@ function stringifyExactly(value: unknown): string {
 const bareObject = 'an object without a prototype; use a collection of the kind map, or copy it with { ...object }'
 const tooDeep = `it is circular, or nested more than ${maxDepth} levels deep`
 
-/** A part of a value that JSON would change. `what` is empty if the value is too deep. */
+/**
+ * Describes a part of a value that would not survive a round trip through JSON. `path` says where the part is. `what`
+ * describes it for an error message, or is '' if the value is circular or nested too deeply.
+ */
 interface Loss {
   what: string
   path: string
@@ -134,7 +143,7 @@ export function decode(text: string | undefined): unknown {
 
 /**
  * Returns the JSON text of `fields` with one more property, `name`, whose value `text` is already JSON. `fields` must
- * not be empty.
+ * have at least one property. If `text` is undefined, nothing is added.
  */
 export function withMember(fields: object, name: string, text: string | undefined): string {
   return text === undefined ? JSON.stringify(fields) : `${JSON.stringify(fields).slice(0, -1)},"${name}":${text}}`

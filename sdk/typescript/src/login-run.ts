@@ -1,4 +1,4 @@
-// Runs the hooks that login.ts declares.
+// Runs the hooks `authorize` and `authorizeOpen`, which decide whether a user may use or create a session.
 import { toState } from './cache.js'
 import type { Cancellation } from './cancellation.js'
 import { parseExactly } from './client/integers.js'

@@ -15,7 +15,10 @@ export interface Applicant {
   readonly id: string
   /** The user's identity, which the node has verified. It is never empty. */
   readonly user: string
-  /** The claims of the user's JSON Web Token, such as roles. The node has verified them. Other credentials may have none. */
+  /**
+   * The claims of the user's JSON Web Token, such as roles. The node has verified them. The object may be empty if the
+   * user has logged in with another kind of token.
+   */
   readonly claims: Claims
   /** Aborts when the node stops waiting for the hook's result, after two seconds at most. */
   readonly signal: AbortSignal
@@ -25,7 +28,7 @@ export interface Applicant {
 export type Login<S, C = {}> = LoginMembers<S> & Readers<C>
 
 export interface LoginMembers<S> extends Applicant {
-  /** The identity with which the session was opened, or the empty string. */
+  /** The user by whom or for whom the session was created, or '' if it was created without a user. */
   readonly opener: string
   /** The session's state, including the effects of all acknowledged calls. */
   readonly state: Readonly<S>
@@ -35,22 +38,25 @@ type Answer<T> = T | false | null | undefined | Promise<T | false | null | undef
 
 export interface LoginHooks<S, C> {
   /**
-   * Returns what a logged-in user without a ticket may do in an existing session, or false. Without this hook, such
-   * users are refused. The hook must change nothing, and may run several times. Throw an AppError to refuse the user
-   * with that error.
+   * Returns a logged-in user's permission in an existing session, or false to refuse the user. The hook is not asked
+   * about clients that present the session's ticket (its access secret). Without the hook, all other users are refused.
+   * The hook must change nothing, and may run several times. Throw an AppError to refuse the user with that error.
    *
-   * Nodes cache a permission for up to five seconds. A page that was admitted keeps its access until `tx.expel`, a
-   * revocation or its next token.
+   * Nodes cache a permission for up to five seconds. A connected client keeps its access until `tx.expel` or a
+   * revocation, or until it presents a new token.
    */
   authorize?: (login: Login<S, C>) => Answer<Permission>
   /**
-   * Returns whether a user may open a session that does not exist, by `client.create` or with `open: true`. The user becomes its
-   * `opener`, and then `onCreate` and `authorize` run. Without this hook no login opens a session.
+   * Returns whether a logged-in user may create a session, with `client.create` or with `open: true`. If so, the user
+   * is recorded as the session's `opener`, and then `onCreate` and `authorize` run. Without this hook, being logged in
+   * does not allow a user to create sessions of this type.
    */
   authorizeOpen?: (applicant: Applicant) => Answer<true>
 }
 
-/** Returns the hooks of a definition. It throws a TypeError if they are invalid. */
+/**
+ * Returns the hooks `authorize` and `authorizeOpen` of a session definition. Throws a TypeError if they are invalid.
+ */
 export function loginHooksOf({
   authorize,
   authorizeOpen,

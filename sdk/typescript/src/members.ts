@@ -1,8 +1,9 @@
 import type { Member, Recipient } from './context.js'
 import { InvalidValueError } from './refusals.js'
 
-// The id of a tab, and so of an anonymous member, begins with ~. The id of a user is the identity, with another ~ in front if it
-// begins with one.
+// The format of member ids: an anonymous member has the id of its browser tab, which begins with ~. A logged-in
+// member's id is the user name. If that name begins with ~, another ~ is put in front, so that the two kinds never
+// collide.
 
 export function memberOf(id: string): Member {
   return { id, identity: id.startsWith('~~') ? id.slice(1) : id.startsWith('~') ? '' : id }

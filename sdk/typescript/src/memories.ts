@@ -2,9 +2,14 @@ import type { Logger } from './logger.js'
 import { type LossReason, Memory, minBytes } from './memory.js'
 import type { FreeMessage } from './protocol.js'
 
-/** How long a session's memory is kept after the connection to its node has ended, in case the node reconnects. */
+/**
+ * How long a session's `memory` object is kept after the connection to its node has ended, in case the node reconnects.
+ */
 const orphanMs = 30_000
-/** The maximum number of reports of lost memories that the node accepts with one result. */
+/**
+ * The app tells the node about each `memory` object that it has dropped with unsaved changes. The node accepts at most
+ * this many such reports with one handler result.
+ */
 const maxUnreportedLosses = 256
 
 const lossReasons = { ended: undefined, released: 'owner_lost', replaced: 'replaced' } as const
@@ -18,15 +23,18 @@ interface Entry {
   readonly key: string
   readonly session: string
   readonly memory: Memory
-  /** How many rooms and handler runs are using the memory now. */
+  /** The number of unreleased leases on this session's `memory` object. The object can be evicted only at 0. */
   users: number
-  /** Identifies the connection that last used the memory. */
+  /** Identifies the node connection whose handlers last used this `memory` object. It is only compared by identity. */
   link: object
-  /** Set if the memory must be freed as soon as no room or run uses it. */
+  /**
+   * Set if the node has asked to free this `memory` object, which happens once nothing uses it. `reason` is reported if
+   * unsaved changes are lost. It is undefined if the session itself has ended.
+   */
   end?: { reason: LossReason | undefined } | undefined
 }
 
-/** A hold on a session's memory, which is not evicted until `release` is called. */
+/** A hold on a session's `memory` object, which is not evicted until `release` is called. */
 export interface Lease {
   readonly memory: Memory
   release(): void
@@ -38,7 +46,10 @@ export interface Lease {
  */
 export class Memories {
   readonly #all = new Map<string, Entry>()
-  /** The memories whose connection has ended, by session. */
+  /**
+   * The `memory` objects whose node has disconnected, by session id. They are kept for a while in case the node
+   * reconnects.
+   */
   readonly #orphans = new Map<string, Entry>()
   readonly #losses: { session: string; reason: LossReason }[] = []
   #bytes = 0
@@ -49,8 +60,9 @@ export class Memories {
   ) {}
 
   /**
-   * Leases a session's memory for a handler run. Each epoch of a session has a separate memory, so that runs from a
-   * former owner cannot change the current one.
+   * Returns a session's Memory for a handler run, and protects it from eviction until the lease is released. `link`
+   * identifies the connection to the node. When another node takes over the session, the session gets a separate
+   * Memory, so that late runs from the former node cannot change the current one.
    */
   lease(work: Work, link: object): Lease {
     const entry = this.#use(work, link)
@@ -64,7 +76,11 @@ export class Memories {
     }
   }
 
-  /** Like `lease`, for a room. Returns undefined if the other memories that are in use already take up `maxBytes`. */
+  /**
+   * Returns a session's Memory for its ticks and signal handlers, and protects it from eviction until the lease is
+   * released. `link` identifies the connection to the node. Returns undefined if other sessions in use already take up
+   * `maxBytes`.
+   */
   leaseForRoom(work: Work, link: object): Lease | undefined {
     const { memory, release } = this.lease(work, link)
     if (this.#bytes - memory.bytes >= this.maxBytes) return void release()
@@ -83,7 +99,7 @@ export class Memories {
     return [...this.#all.values()].filter(entry => entry.session === session).at(-1)?.memory.value
   }
 
-  /** Frees a memory for which its node has no further use. */
+  /** Handles the node's `free` message: drops the session's `memory` object as soon as no handler uses it. */
   free(message: FreeMessage): void {
     const entry = this.#all.get(keyOf(message))
     if (!entry) return
@@ -91,7 +107,10 @@ export class Memories {
     this.#dropIfEnded(entry)
   }
 
-  /** Frees the memories of a connection that has ended, unless their node uses them again soon. */
+  /**
+   * Called when the node connection `link` has ended. Frees the `memory` objects that it used after `orphanMs`, except
+   * for those that a new connection has used by then.
+   */
   orphan(link: object): void {
     const entries = [...this.#all.values()].filter(entry => entry.link === link)
     if (entries.length === 0) return
@@ -106,8 +125,8 @@ export class Memories {
   }
 
   /**
-   * Returns the unreported losses of unsaved memory changes as JSON text, and clears the list. Returns undefined if
-   * there are none.
+   * Returns, as JSON text for the node, the sessions whose `memory` object was dropped with unsaved changes since the
+   * last call. Returns undefined if there are none.
    */
   takeLosses(): string | undefined {
     return this.#losses.length === 0 ? undefined : JSON.stringify(this.#losses.splice(0))
@@ -151,8 +170,8 @@ export class Memories {
     this.log.error(
       `baton: the memory of ${JSON.stringify(session)} has lost the changes since its last save (${reason})`,
     )
-    // The reason `replaced` is not reported, because the node that gave the session to another app has counted that
-    // loss.
+    // Queue a report of the lost changes for the node, unless the node has given the session to another app
+    // (`replaced`). In that case the node has already counted the loss.
     if (reason !== 'replaced' && this.#losses.length < maxUnreportedLosses) this.#losses.push({ session, reason })
   }
 
@@ -166,14 +185,14 @@ export class Memories {
     entry.memory.discard(reason)
   }
 
-  // Drops unused memories until the rest fit. The number of entries is limited too, because a memory that is not built
-  // counts as 0 bytes.
+  // Drops unused `memory` objects, least recently used first, until the rest fit in `maxBytes`. The number of entries
+  // is limited too, because an entry whose object is not built counts as 0 bytes.
   #evict(): void {
     const isFull = () => this.#bytes >= this.maxBytes || this.#all.size > this.maxBytes / minBytes
     if (!isFull()) return
     for (const entry of this.#all.values()) {
       if (entry.users > 0) continue
-      this.#drop(entry, 'owner_lost') // only a room that has ended without a save leaves unsaved changes
+      this.#drop(entry, 'owner_lost') // the reason is reported only if the object has unsaved changes
       if (!isFull()) return
     }
   }

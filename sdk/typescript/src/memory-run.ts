@@ -9,12 +9,15 @@ import { Draft } from './state.js'
 import { runHasEnded } from './strays.js'
 import { Transaction } from './transaction.js'
 
-/** Runs the handler once. */
+/**
+ * Runs a handler once. The handler reads collections through `fetch`, and gets the session's `memory` object through
+ * `access`. `finish` is called with its result or error.
+ */
 export type Attempt = (fetch: Fetch, finish: (outcome: Outcome) => void, access: MemoryAccess) => void
 
 /**
- * For each session type, the handlers that have used the memory before. For their later runs, the memory is built in
- * advance.
+ * For each session type, the names of the handlers that have ever accessed `tx.memory`. When such a handler runs again,
+ * the `memory` object is built before the handler starts.
  */
 const memoryUsers = new WeakMap<SessionType, Set<string>>()
 
@@ -27,14 +30,14 @@ export class MemoryRun {
   #loan: Loan | undefined
   #failure: { thrown: unknown } | undefined
   /**
-   * Resolves when an asynchronous build of the memory has ended, and never rejects. Undefined until such a build
-   * begins.
+   * Resolves when an asynchronous build of the session's `memory` object has ended, and never rejects. Undefined until
+   * such a build begins.
    */
   #building: Promise<void> | undefined
   #lastRead: Promise<unknown> = Promise.resolve()
   /**
-   * The pages of items that the handler has read. They count towards the memory's size, because the handler may have
-   * kept them there.
+   * The pages of collection items that the handler has read. They count towards the estimated size of the session's
+   * `memory` object, because the handler may have stored them in it.
    */
   readonly #pages: Page[] = []
 
@@ -65,8 +68,8 @@ export class MemoryRun {
     return `${this.run.kind} ${this.run.name}`
   }
 
-  // Runs the handler after the memory's build has ended. If the build has failed, the handler fails only if it uses the
-  // memory.
+  // Runs the handler once the session's `memory` object is built, or building it has failed. In the latter case, the
+  // handler fails only if it accesses the object.
   #attemptAfterBuild(fetch: Fetch): void {
     if (this.cancellation.cancelled) return this.finish({ ok: false, thrown: this.cancellation.signal.reason })
     if (this.#failure && this.run.kind === 'load') return this.finish({ ok: false, thrown: this.#failure.thrown })
@@ -87,8 +90,8 @@ export class MemoryRun {
       if (mustRepeat) throw repeatError()
       return this.#builtValue()
     }
-    // Build the memory before any edits are sent. The build must not see this run's edits, and the node cannot undo
-    // them.
+    // A read also sends the handler's pending collection edits to the node, which cannot undo them. The session's
+    // `memory` object must be built from data without those edits, so build it before any are sent.
     const read = async (selection: Selection, edits: readonly string[]) => {
       if (edits.length > 0) {
         this.#build()
@@ -135,8 +138,8 @@ export class MemoryRun {
     if (this.cancellation.cancelled) loan?.fail('not_committed')
     else if (!outcome.ok) loan?.fail('handler_failed')
     else {
-      // Ask the node for a new state version, so that other copies of the memory, such as in another app, are
-      // recognized as stale.
+      // Ask the node for a new state version, so that other copies of the session's `memory` object, such as in another
+      // app, are recognized as stale.
       if (loan ? loan.isChanged : outcome.effects.edits?.length) outcome.effects.advance = true
       loan?.succeed(loan.isChanged ? growthOf(this.base, outcome) + lengthOfPages(this.#pages) : 0)
     }
@@ -144,8 +147,8 @@ export class MemoryRun {
   }
 
   /**
-   * Starts to build the memory, unless a build has already started. The build sets `#loan` on success, and `#failure`
-   * otherwise.
+   * Calls the session type's `memory` function, unless this run has already done so. The built object ends up in
+   * `#loan`, or the error in `#failure`.
    */
   #build(): void {
     if (this.#loan || this.#failure || this.#building) return
@@ -167,7 +170,8 @@ export class MemoryRun {
     const keep = (value: unknown) => {
       reads.end()
       if (cancellation.cancelled) {
-        // Do not keep the value, because another run of the session may have begun.
+        // This run was cancelled while the `memory` object was being built. Discard the object, because another run may
+        // have changed the session since.
         keeper.free(value)
         return fail(cancellation.signal.reason)
       }
@@ -186,8 +190,8 @@ export class MemoryRun {
     }
   }
 
-  // Queues a read. The handler and the memory's build may read concurrently, but the node allows a run only one read at
-  // a time.
+  // Reads from the node after all earlier reads have ended. The handler and the session type's `memory` function may
+  // read concurrently, but the node allows a run only one read at a time.
   #fetchInTurn(selection: Selection, edits: readonly string[], isLoad = false): Promise<Page> {
     const page = this.#lastRead.then(() => this.fetch(selection, edits, isLoad))
     this.#lastRead = page.catch(() => {})
@@ -209,7 +213,7 @@ function lengthOfPages(pages: readonly Page[]): number {
   return lengthOf(pages.map(page => JSON.stringify(page)))
 }
 
-/** Returns the length of the JSON that a result adds to the state and the collections. */
+/** Returns the length of the JSON that a handler's result adds to the state and the collections. */
 function growthOf(base: State, { changes, effects }: Success): number {
   return (
     lengthOf(effects.edits ?? []) + lengthOf(changes.values()) - lengthOf([...changes.keys()].map(key => base.get(key)))

@@ -1,19 +1,19 @@
 import type { RunMessage } from './protocol.js'
 
-// How many state versions a memory keeps track of. The node may drop the results of a whole batch of runs, and then
-// continues from the version before them.
+// The maximum number of state versions that are remembered as matching a `memory` object. Older versions matter because
+// the node may drop the results of a whole batch of handler runs, and then continues from the version before them.
 const maxVersions = 64
 
-// Parsed values take several times the length of their JSON.
+// The estimated heap bytes that a parsed value takes for each character of its JSON text.
 const bytesPerCharacter = 4
 export const minBytes = 64 << 10
 
-/** Estimates the size of a memory from the length of the JSON from which it is built. */
+/** Estimates the size of a session's `memory` object from the length of the JSON from which it is built. */
 export function estimateBytes(sourceLength: number): number {
   return minBytes + bytesPerCharacter * sourceLength
 }
 
-/** Why a memory was dropped before its changes were saved; see docs/reference/rooms.md. */
+/** Why a session's `memory` object was dropped before its changes were saved; see docs/reference/rooms.md. */
 export type LossReason = 'handler_failed' | 'not_committed' | 'state_changed' | 'owner_lost' | 'replaced'
 
 /**
@@ -24,12 +24,15 @@ export const beforeUse = Symbol('beforeUse')
 
 /** The limits and callbacks that a Memory gets from the cache that holds it. */
 export interface Keeper {
-  /** The largest estimated size that a memory may reach while it is being built. */
+  /** The largest estimated size that a session's `memory` object may reach while it is being built. */
   readonly maxBytes: number
   /** Called with the difference in bytes whenever the memory's estimated size changes. */
   resized(bytes: number): void
   lost(reason: LossReason): void
-  /** Is called once for each value that was built, when it is no longer used. */
+  /**
+   * Disposes of an object that a session type's `memory` function has built. Called once for each object, when it is no
+   * longer used.
+   */
   free(value: unknown): void
 }
 
@@ -40,41 +43,54 @@ export interface Keeper {
  */
 export class Memory {
   value: unknown
-  /** The estimated size of `value`, based on the stored data from which it was built and updated. */
+  /**
+   * The estimated size of the session's `memory` object, based on the stored data from which it was built and updated.
+   */
   bytes = 0
-  /** True if `value` may have changes that are not saved to the session's state yet. */
+  /** True if the `memory` object may have changes that are not saved to the session's state yet. */
   isUnsaved = false
   #versions: string[] = []
-  /** The state versions for which `value` was valid before its latest changes. */
+  /**
+   * The state versions that the `memory` object matched before handlers changed it. If the node sends a run for one of
+   * them, those changes were not committed.
+   */
   #formerVersions: string[] = []
   /**
-   * The idempotency key of the latest run that changed `value`. It is cleared when a later run shows that the change
-   * was committed.
+   * The idempotency key of the latest handler run that changed the `memory` object. It is cleared when a later run
+   * shows that the change was committed.
    */
   #unconfirmed: string | undefined
   /**
-   * The idempotency key of a run whose change to `value` is assumed, but not known, to be committed. If the node
-   * repeats that run, `value` is discarded.
+   * The idempotency key of a handler run whose change to the `memory` object is assumed, but not known, to be
+   * committed. If the node repeats that run, the assumption was wrong, and the object is discarded.
    */
   #presumed: string | undefined
   #isBuilt = false
   #generation = 0
-  /** The room that runs on the memory. Only its identity matters. */
+  /**
+   * The Room that runs the session's ticks and signal handlers on this `memory` object, if any. It is only compared by
+   * identity.
+   */
   #room: object | undefined
   /**
-   * True once a run has found `value` up to date since the room started. From then on, the node lets no other app
-   * change the session.
+   * True if only this app can change the session. That holds once the node has assigned the session's ticks and signal
+   * handlers to this app, and a handler run has since found the `memory` object up to date.
    */
   #isExclusive = false
 
   constructor(readonly keeper: Keeper) {}
 
-  /** Whether `value` has been built. It may include changes that are not committed yet. */
+  /**
+   * Whether the session's `memory` object exists at present. The object may include changes that are not committed yet.
+   */
   get isBuilt(): boolean {
     return this.#isBuilt
   }
 
-  /** Reports whether the room may run its ticks and signal handlers. */
+  /**
+   * Whether the session's ticks and signal handlers may run: the `memory` object is built, and no other app can change
+   * the session.
+   */
   get isReadyForRoom(): boolean {
     return this.#isBuilt && this.#isExclusive
   }
@@ -95,9 +111,10 @@ export class Memory {
   }
 
   /**
-   * Called before each run, to discard `value` if it does not match the run's state version. `leadsState` is true if
-   * the type has `saveMemory`. In that case, while no other app can change the session, an unknown version is accepted:
-   * the node has only given the same state a new version.
+   * Called before each handler run, to discard the `memory` object if it does not match the run's version of the state.
+   * `leadsState` is true if the session type has `saveMemory`, so that the object may be newer than the stored state.
+   * Such an object is kept despite an unknown version if no other app can change the session, because the node has then
+   * only given the same state a new version.
    */
   prepareFor(run: RunMessage, leadsState: boolean): void {
     if (!this.#isBuilt) return
@@ -115,8 +132,8 @@ export class Memory {
   }
 
   /**
-   * Stores a value that was just built from the state `version`. `sourceLength` is the length of the JSON that the
-   * build has read.
+   * Stores a `memory` object that was just built from the state `version`. `sourceLength` is the length of the JSON
+   * that the build has read.
    */
   set(value: unknown, version: string, sourceLength: number): void {
     this.discard()
@@ -127,7 +144,10 @@ export class Memory {
     this.#grow(estimateBytes(sourceLength))
   }
 
-  /** Drops and frees the value. If a `reason` is given and the value has unsaved changes, reports their loss. */
+  /**
+   * Drops and disposes of the `memory` object. If a `reason` is given and the object has unsaved changes, reports their
+   * loss.
+   */
   discard(reason?: LossReason): void {
     if (!this.#isBuilt) return
     const { value } = this
@@ -177,7 +197,8 @@ export class Memory {
       },
       succeed: addedLength => {
         if (generation !== this.#generation || (!loan.isChanged && !this.isValidFor(run.version))) return
-        // Keep `run.version` valid too, because the node advances to `run.next` only if the run has changed something.
+        // The object now matches the state version after this run, `run.next`. Do not evict the version before the run
+        // from the list, because the node stays at that version if the run has changed nothing.
         this.#versions = [
           ...this.#versions.filter((version, i, all) => version === run.version || i > all.length - maxVersions),
           run.next ?? run.version,

@@ -18,7 +18,10 @@ export interface Effects {
   close?: true
   shortenTTL?: true
   advance?: true
-  /** Tells the node to drop this result, and to run the stream's `message` hook again later. */
+  /**
+   * Set if a stream's `message` hook has called `later()`. The node then discards this run's effects, and runs the hook
+   * again for the same message after a pause.
+   */
   later?: true
 }
 

@@ -1,20 +1,20 @@
 import type { Answer, Router } from './client/http.js'
 
 /**
- * The maximum number of sessions whose owner is cached. At this limit the cache is cleared, which costs each session
- * one relayed request.
+ * The maximum number of sessions for which the client remembers the owning node. At this limit it forgets them all, so
+ * the next request to each session may have to be forwarded by another node.
  */
 const sessionsMax = 32_768
 /**
- * How many requests must have been relayed before the client probes which node is at each URL. A short script thus
- * sends no probes.
+ * How many requests must have been forwarded from one node to another before the client probes which node is at each
+ * URL. A short script thus sends no probes.
  */
 const relaysBeforeProbes = 10
 const probeIntervalMs = 10_000
 const probeTimeoutMs = 2000
 
 /**
- * Routes a back end's requests directly to their session's owner, so that no other node has to relay them.
+ * Routes a back end's requests directly to the node that owns their session, so that no other node has to relay them.
  *
  * Each response names the owner and the responding node by id, not by URL. So requests go only to configured URLs that
  * have responded before. The other URLs are probed in the background, so that no request waits for an unreachable URL.
@@ -29,7 +29,7 @@ export class Owners implements Router {
 
   constructor(urls: readonly string[]) {
     // If there are https URLs, route only to those. An attacker on the network could answer for an http URL, claim to
-    // be the owner, and so receive the token.
+    // own a session, and so receive the API token.
     const secure = urls.filter(url => url.startsWith('https:'))
     this.#urls = secure.length > 0 ? secure : [...urls]
   }
@@ -48,8 +48,8 @@ export class Owners implements Router {
   }
 
   /**
-   * Forgets which node is at `url`, and which sessions that node owns. The sessions must go too, because a node that is
-   * cut off from its cluster still answers probes.
+   * Forgets which node is at `url`, and which sessions that node owns. Otherwise those sessions would be routed to the
+   * node again as soon as it answers a probe, which it does even when it is cut off from its cluster.
    */
   forget(url: string): void {
     const node = this.#nodeByURL.get(url)
@@ -82,7 +82,7 @@ export class Owners implements Router {
   }
 }
 
-/** Returns the escaped id in a path such as /v1/sessions/ID/calls/add, or '' if there is none. */
+/** Returns the URL-encoded session id in a path such as /v1/sessions/ID/calls/add, or '' if there is none. */
 function sessionOf(path: string): string {
   return /^\/v1\/sessions\/([^/?]+)/.exec(path)?.[1] ?? ''
 }

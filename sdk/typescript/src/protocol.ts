@@ -6,8 +6,8 @@ import type { StreamEnd } from './streams/types.js'
 export const subprotocol = 'baton-app.1'
 export const maxMessageBytes = 8 << 20
 /**
- * The size limit of a message from the node. It exceeds `maxMessageBytes`, because the reply to `steps` has the
- * outcomes of all steps of one `all` call.
+ * The size limit of a message from the node. It is higher than the limit for the app's own messages, because one reply
+ * may carry the results of all workflow steps that a task runs in parallel.
  */
 export const maxReceivedBytes = 20 << 20
 
@@ -60,7 +60,10 @@ export function inputOf(work: Pick<Work, 'input' | 'null_input'>): unknown {
 
 export interface RunMessage extends Work {
   type: 'run'
-  /** The size of the session's collections, if its type has memory. */
+  /**
+   * The total size of the session's lists and maps. It is sent only if the session type declares `memory`, to estimate
+   * that object's size.
+   */
   item_bytes?: number
   kind:
     | 'call'
@@ -103,7 +106,10 @@ export interface RunMessage extends Work {
   format?: 'text' | 'bytes'
   /** The session's open streams. */
   streams?: StreamEntry[]
-  /** Identifies the user who is charged for this run. The app reports the run's processing time under this number. */
+  /**
+   * Identifies the user towards whose rate limit this handler run counts. The app reports the run's processing time to
+   * the node under this number.
+   */
   account?: number
   isolate?: boolean
 }
@@ -115,14 +121,18 @@ export interface TaskMessage extends Work {
   suspect?: boolean
   isolate?: boolean
   /**
-   * The recorded outcomes of the task's steps and waits, by key. If there are many, only the first ones are included.
+   * The recorded outcomes of the task's steps and waits, under the keys `step:NAME` and `wait:NAME`. If there are many,
+   * only the first ones are included, and the app asks for the others when the task reaches them.
    */
   finished?: Record<string, JournalEntry>
   /** The names of the steps and waits that earlier attempts have reached. */
   reached?: string[]
 }
 
-/** The outcome of a step or a wait. A step that has just run has no `order`. */
+/**
+ * The recorded outcome of a workflow's step or wait. `order` is the entry's position among the task's recorded steps
+ * and waits, counted from 1. The node omits `order` when it confirms a step that the current attempt has just run.
+ */
 export interface JournalEntry {
   order?: number
   value?: unknown
@@ -132,8 +142,8 @@ export interface JournalEntry {
 }
 
 /**
- * The node's reply to the messages `steps`, `step`, `commit` and `wait`. `run` has the idempotency keys of the steps
- * that must run.
+ * The node's reply when a task begins or ends a workflow step or wait. `finished` has the outcomes that are already
+ * recorded. `run` lists the steps that the app must still execute, each with its idempotency key.
  */
 export interface StepsReply {
   finished: Record<string, JournalEntry>
@@ -141,8 +151,9 @@ export interface StepsReply {
 }
 
 /**
- * The steps that a task's attempt has replayed, or wrongly overlapped, since its last message to the node. These fields
- * are added to its next message, of any type.
+ * Fields that a task adds to its next message to the node. `replayed` lists the workflow steps and waits whose recorded
+ * outcomes the task has reused since its last message. `overlap` reports a mistake in the task: it began the second
+ * step or wait before the first had ended.
  */
 export interface StepNotes {
   replayed?: string[]
@@ -242,7 +253,10 @@ export type NodeMessage =
 
 const namePattern = /^[A-Za-z0-9_.-]{1,64}$/
 
-/** Throws a TypeError unless `name` is valid for a session type, a handler, a topic or an error code. */
+/**
+ * Throws a TypeError unless `name` is valid for a session type, a handler, a topic or an error code. `noun` says which
+ * of these it is, for the error message.
+ */
 export function checkName(noun: string, name: string): void {
   if (typeof name !== 'string' || !namePattern.test(name)) {
     throw new InvalidValueError(`invalid ${noun} ${JSON.stringify(name)}: use 1 to 64 letters, digits and any of _.-`)

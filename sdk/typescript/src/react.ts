@@ -1,4 +1,5 @@
-// React hooks for the handles of baton-sdk/client. It does not import the client itself, so handles from /baton.js work too.
+// React hooks for the session handles of baton-sdk/client. This file does not import the client itself, so the hooks
+// also work with the copy of the client that nodes serve at /baton.js.
 import { useMemo, useSyncExternalStore } from 'react'
 import { endCodes, refusalCodes } from './client/errors.js'
 import { fingerprint } from './client/integers.js'
@@ -39,8 +40,9 @@ export function useQuery<T extends AnyType, Name extends keyof Queries<T> & stri
 const nobody: readonly never[] = Object.freeze([])
 
 /**
- * Returns the presence of the session's other tabs. To publish this tab's presence, use `useMembership` and
- * `session.setPresence`. `session` is compared by identity, as in `useQuery`.
+ * Returns the values that the session's other browser tabs have published with `setPresence`, and renders again when
+ * they change. To publish this tab's presence, use `useMembership` and `session.setPresence`. `session` is compared by
+ * identity, so create it outside the component or with useMemo.
  */
 export function usePresence<T extends AnyType>(session: Session<T> | undefined): readonly Presence<PresenceOf<T>>[] {
   const presence = useMemo(() => {
@@ -65,7 +67,8 @@ const noMember: Membership = Object.freeze({ isMember: false, error: undefined }
 /**
  * Makes the page a member of the session while the component is mounted. Several components may do so with one handle.
  * A user who may only listen gets the error `permission_denied`, and a user whom `onJoin` refuses gets that hook's
- * error. Such users can still use `useQuery` and `usePresence`. `session` is compared by identity, as in `useQuery`.
+ * error. Such users can still use `useQuery` and `usePresence`. `session` is compared by identity, so create it outside
+ * the component or with useMemo.
  */
 export function useMembership<T extends AnyType>(session: Session<T> | undefined): Membership {
   const membership = useMemo(() => {
@@ -73,7 +76,7 @@ export function useMembership<T extends AnyType>(session: Session<T> | undefined
     const subscribe = (notify: () => void) => {
       const unmounted = new AbortController()
       const unwatch = session?.watch(notify)
-      session?.join({ signal: unmounted.signal, wait: false }).catch(() => {}) // a logout shows up in `membership`
+      session?.join({ signal: unmounted.signal, wait: false }).catch(() => {}) // `session.membership` reports the error
       return () => {
         unwatch?.()
         unmounted.abort()
@@ -95,7 +98,10 @@ class FollowedQuery {
   /** Tells React that the result has changed. Set only while the component is mounted. */
   #notify: (() => void) | undefined
   #loop = new AbortController()
-  /** True if the updates have stopped because the user has no access. They restart when the handle connects again. */
+  /**
+   * True if the query's updates have stopped because the user has no access. They restart when the session handle
+   * connects again.
+   */
   #isRefused = false
 
   constructor(
@@ -125,7 +131,7 @@ class FollowedQuery {
     }
   }
 
-  /** Starts to follow the query, and stops the previous loop over its replies. */
+  /** Subscribes to the query's replies with `session.follow`, after cancelling any previous subscription. */
   async #follow(): Promise<void> {
     if (!this.session || !this.#notify) return
     this.#loop.abort()

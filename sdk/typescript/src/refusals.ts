@@ -1,5 +1,5 @@
-// The errors that the SDK throws for invalid arguments. A retry would fail again, so their code, `bad_payload`, ends a
-// task without one.
+// The errors that the SDK throws for invalid arguments. They have the code `bad_payload`. A task that fails with this
+// code is not retried, because it would fail again.
 
 /** Thrown for an invalid value, key or name. */
 export class InvalidValueError extends TypeError {

@@ -11,34 +11,46 @@ import { encodeSignal, maxSignals } from './signals.js'
 import type { Usage } from './usage.js'
 
 /**
- * The maximum number of pending calls that the node accepts from a room. Two of them are reserved for loading and
- * saving the memory.
+ * The maximum number of pending calls that the node accepts from one session's ticks and signal handlers. Two of them
+ * are reserved for loading and saving the session's `memory` object.
  */
 const maxCalls = 32
 /**
- * How long a room waits before it reloads a memory that does not match the state version that the node has reported.
- * The report may be outdated, and the next one may match.
+ * How long to wait before reloading a session's `memory` object that does not match the state version that the node has
+ * reported. The report may be outdated, and the next one may match.
  */
 const doubtMs = 50
 const maxLoadDelayMs = 30_000
 
-/** The functions through which a room communicates with its node. */
+/**
+ * The functions through which a Room, which runs a session's ticks and signal handlers, communicates with the session's
+ * node.
+ */
 export interface RoomLink {
   readonly clock: Clock
   /** Sends signals, given as JSON texts. */
   sendSignals(signals: string[]): void
-  /** Runs a handler once, and resolves to its reply. `input` is a JSON text. */
+  /**
+   * Asks the node to run a transaction, and resolves to its reply. The kind `call` runs the handler `name` with the
+   * JSON text `input`. `load` builds the session's `memory` object, and `save` runs `saveMemory`.
+   */
   call(kind: 'call' | 'load' | 'save', name: string, input: string): Promise<unknown>
   logError(message: string, thrown: unknown): void
   /** Charges the processing time of signal handlers to the users who sent the signals. */
   readonly usage: Usage
 }
 
-/** Runs the ticks and signal handlers of a session while it has members, and keeps its memory built. */
+/**
+ * Runs the ticks and signal handlers of a session while it has members, and keeps the session's `memory` object loaded
+ * for them.
+ */
 export class Room {
   readonly #live: Live
   readonly #calls = new Set<Promise<unknown>>()
-  /** The signals that wait until the memory is built. Only the newest one for each sender and name is kept. */
+  /**
+   * The signals from clients that cannot be handled until the session's `memory` object is built. Only the newest one
+   * for each sender and name is kept.
+   */
   readonly #waiting = new Map<string, RoomSignal>()
   #members: readonly Caller[] = []
   #unsent: string[] = []
@@ -88,18 +100,21 @@ export class Room {
     this.#flush()
   }
 
-  /** Ends ticks and signals, and commits the memory after the pending calls. */
+  /**
+   * Stops the session's ticks and signal handlers, waits for their pending `live.call` requests, and then runs
+   * `saveMemory` if the session type has it.
+   */
   async stop(): Promise<void> {
     this.#halt()
     await Promise.allSettled(this.#calls)
     try {
       if (this.type.saveMemory && this.memory.isBuilt) await this.link.call('save', 'saveMemory', 'null')
     } finally {
-      if (!this.#isCutOff) this.memory.isUnsaved = false // the node itself counts a failed save as a loss
+      if (!this.#isCutOff) this.memory.isUnsaved = false // even if the save has failed: the node already counts that loss of changes
     }
   }
 
-  /** Stops ticks and signal handlers at once, without saving the memory. */
+  /** Stops ticks and signal handlers at once, without saving the session's `memory` object. */
   end(): void {
     this.#isCutOff = true
     this.#halt()
@@ -112,8 +127,8 @@ export class Room {
   }
 
   /**
-   * Reports whether ticks and signal handlers may run. If so, it first handles the signals that have waited for the
-   * memory.
+   * Reports whether ticks and signal handlers may run. If so, it first handles the signals that were queued while the
+   * session's `memory` object was being built.
    */
   #isReady(): boolean {
     if (this.#isStopped || (this.type.memory && !this.memory.isReadyForRoom)) return false
@@ -140,8 +155,8 @@ export class Room {
     )
   }
 
-  // Asks the node for a `load` run if the memory is missing or stale. The memory must be built in a run, because only
-  // there can no commit happen between two reads.
+  // If the session's `memory` object is missing or stale, asks the node after `delayMs` for a `load` transaction that
+  // builds it. A transaction is needed so that the session cannot change between the build's reads.
   #loadIfNeeded(delayMs: number): void {
     const isValid = () => !this.type.memory || (this.memory.isReadyForRoom && this.memory.isValidFor(this.#version!))
     if (this.#stopLoadTimer || this.#isStopped || isValid()) return
@@ -150,7 +165,7 @@ export class Room {
         if (!isValid()) await this.link.call('load', 'memory', 'null')
         this.#failedLoads = 0
       } catch {
-        this.#failedLoads++ // the run has logged its error
+        this.#failedLoads++ // the error was already logged where the load ran
       }
       this.#stopLoadTimer = undefined
       this.#loadIfNeeded(Math.min(doubtMs * 4 ** this.#failedLoads, maxLoadDelayMs))
@@ -160,7 +175,7 @@ export class Room {
   #sendSignal(to: string | undefined, name: string, value: unknown): void {
     const text = encodeSignal(this.type, to, name, value)
     if (this.#isStopped) return
-    if (this.#unsent.length === 0) queueMicrotask(() => this.#flush()) // for a handler that has awaited something
+    if (this.#unsent.length === 0) queueMicrotask(() => this.#flush()) // an async handler may send after the regular flush
     if (this.#unsent.push(text) === maxSignals) this.#flush()
   }
 
@@ -181,7 +196,8 @@ export class Room {
           )
         : this.link.call('call', name, text)
     this.#calls.add(reply)
-    // This also keeps a reply that nobody awaits from ending the process.
+    // Log a failed call. Catching the error also prevents an unhandled rejection if the handler does not await the
+    // reply.
     void reply.catch(error => this.#log(`live.call("${name}")`, error)).then(() => this.#calls.delete(reply))
     return reply
   }

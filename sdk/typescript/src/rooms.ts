@@ -6,17 +6,25 @@ import { Room } from './room.js'
 import type { Runtime } from './runtime.js'
 import type { Usage } from './usage.js'
 
-/** A room logs at most one error in this interval, because a faulty tick handler may throw at every tick. */
+/**
+ * Each session's ticks and signal handlers log at most one error in this interval, because a faulty tick handler may
+ * throw at every tick.
+ */
 const logEveryMs = 10_000
 
 interface Hosted {
   room: Room
-  /** The room's calls that wait for a reply, oldest first. The node replies in order. */
+  /**
+   * The requests to the node, such as those of `live.call`, that wait for a reply, oldest first. The node replies in
+   * order.
+   */
   calls: { resolve(reply: unknown): void; reject(error: Error): void }[]
   release(): void
 }
 
-/** The rooms that the node of one connection has given to this app. */
+/**
+ * Manages the rooms that one node has assigned to this app. A room runs the ticks and signal handlers of one session.
+ */
 export class Rooms {
   readonly #hosted = new Map<number, Hosted>()
 
@@ -61,7 +69,10 @@ export class Rooms {
     })
   }
 
-  /** Returns the room of a session, if this connection hosts it. */
+  /**
+   * Returns the Room that runs a session's ticks and signal handlers, or undefined if this node has not assigned them
+   * to this app.
+   */
   find(session: string): Room | undefined {
     return [...this.#hosted.values()].find(({ room }) => room.session === session)?.room
   }

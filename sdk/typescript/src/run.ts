@@ -20,9 +20,9 @@ import { Transaction } from './transaction.js'
 const noChanges: Changes = new Map()
 
 /**
- * Runs a handler on its own copy of `base`, and passes the outcome to `finish`, once. If schema and handler are
- * synchronous, that happens before runHandler returns, and no promise is created. `memory` is the session's memory. It
- * is undefined for a query, and if the type declares none.
+ * Runs a handler on its own copy of the session state `base`, and passes the outcome to `finish`, once. If schema and
+ * handler are synchronous, that happens before runHandler returns, and no promise is created. `memory` holds the object
+ * behind `tx.memory`. It is undefined for a query, and if the session type declares no `memory`.
  */
 export function runHandler(
   type: SessionType,
@@ -132,7 +132,7 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>, streams: Run
       return andThen(type.migrate?.(tx, input as number), result => checkMigrated(tx.state, result))
     case 'load':
     case 'save':
-      return undefined // these runs only build or save the memory
+      return undefined // `load` and `save` have no handler: they only build or save the `memory` object
     case 'stream_open':
     case 'stream_message':
     case 'stream_end':
@@ -154,8 +154,8 @@ function invokeStreamHook(hooks: StreamDefinition, run: RunMessage, tx: Tx<objec
   return validate(hooks.incoming, 'message', messageOf(run), message => hooks.message!(tx, s, message))
 }
 
-// Throws if `migrate` has returned a new object. Other libraries take such a result as the new state. Ignoring it
-// silently would mark unconverted data as migrated.
+// Throws if the `migrate` hook has returned a new object instead of changing `tx.state`. Its author probably meant the
+// object as the new state, and ignoring it would mark unconverted data as migrated.
 function checkMigrated(state: object, result: unknown): void {
   const isNewObject =
     typeof result === 'object' && result !== null && result !== state && !Object.values(state).includes(result)

@@ -12,8 +12,9 @@ export interface RuntimeOptions {
   cacheBytes?: number
   /**
    * The size limit of the `memory` objects of all sessions together. Each object counts as 64 KiB, plus four times the
-   * size of the JSON from which it was built or that its handlers have written since. At the limit, the app accepts no
-   * further session with members. A single object that exceeds the limit cannot be built. The default is 512 MiB.
+   * size of the JSON from which it was built or that its handlers have written since. At the limit, the app refuses to
+   * run the ticks and signal handlers of further sessions. A single object that exceeds the limit cannot be built. The
+   * default is 512 MiB.
    */
   memoryBytes?: number
   /** Where the app writes its log. The default is `console`. */
@@ -29,8 +30,8 @@ export interface Runtime {
   readonly ticker: Ticker
   readonly log: Logger
   /**
-   * Called with every error of a room's ticks, signal handlers and calls. The log gets only some, because it is
-   * throttled.
+   * Called with every error of a tick, a signal handler or a `live.call`. The log gets only some of these errors,
+   * because it is throttled.
    */
   readonly onRoomError?: (thrown: unknown) => void
   /**
@@ -39,8 +40,8 @@ export interface Runtime {
    */
   isolated: Promise<void>
   /**
-   * The running tasks that may have crashed an app in an earlier attempt. One that is marked with `isolate` never runs
-   * together with another of them.
+   * The running tasks that may have crashed an app in an earlier attempt. If the node marks such a task with `isolate`,
+   * no other task of this set runs at the same time, so that the node can tell which one causes a crash.
    */
   readonly suspects: Set<TaskMessage>
 }

@@ -16,10 +16,9 @@ export interface Issue {
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
 }
 
-/** Schemas by name. */
 export type Schemas = Record<string, Schema<any, any>>
 
-/** The values that a schema accepts, and the values that it turns them into. */
+/** The input type of the schema `S`: the values that it accepts. */
 export type Accepted<S> = S extends Schema<infer Input, any> ? Input : never
 export type Parsed<S> = S extends Schema<any, infer Output> ? Output : never
 

@@ -10,11 +10,15 @@ import { catchStrayErrors } from './strays.js'
 
 export interface ServeOptions extends RuntimeOptions {
   /**
-   * The http or https URLs of some nodes, as a list or separated by commas. The default is BATON_NODES. If one of
-   * them is an https URL, the app connects to no http URL but those in this list.
+   * The http or https URLs of some nodes, as a list or separated by commas. The default is the environment variable
+   * BATON_NODES. The app learns the other nodes' URLs from these nodes. If the list has an https URL, the app ignores
+   * any plain http URL that it learns.
    */
   nodes?: string | readonly string[]
-  /** An API token with the role `app`. Without this option it is BATON_APP_TOKEN; `undefined` is an error. */
+  /**
+   * An API token with the role `app`. If the option is omitted, the environment variable BATON_APP_TOKEN is used; an
+   * explicit `undefined` is an error.
+   */
   token?: string
   /** The app's name, which operators see. The default is the name of the working directory. */
   name?: string
@@ -27,7 +31,10 @@ export interface ServeOptions extends RuntimeOptions {
 }
 
 export interface App {
-  /** Accepts no more runs, lets the current runs and tasks finish within `graceMs`, and disconnects. */
+  /**
+   * Shuts the app down: accepts no more work, lets running handlers and tasks finish within `graceMs`, and disconnects
+   * from the nodes.
+   */
   close(): Promise<void>
 }
 
@@ -91,10 +98,10 @@ const maxRefusedDelayMs = 2000
 /** An address that the app keeps a connection to. */
 interface Link {
   readonly url: string
-  /** The node that was last known at the address. */
+  /** The name of the node that was last known to be at this URL. Undefined until a node has reported it. */
   node?: string
   connection?: Connection
-  /** True if the node has accepted this connection, and no other link serves that node. */
+  /** True if the node has accepted this connection, and the app uses it as its one connection to that node. */
   serving: boolean
   /** The id of the cluster that was last known at the address. */
   cluster?: string
@@ -215,7 +222,8 @@ class Pool {
     }
   }
 
-  // Reports whether an announced URL would send the token over plain http, although the operator has configured https.
+  // Reports whether connecting to `url`, which a node has announced, would send the API token over plain http, although
+  // the operator has configured https.
   #isDowngrade(url: string): boolean {
     return url.startsWith('http:') && !this.#seeds.includes(url) && this.#seeds.some(seed => seed.startsWith('https:'))
   }

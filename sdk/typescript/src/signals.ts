@@ -3,11 +3,14 @@ import { encodeForClients } from './json.js'
 import { LimitError } from './refusals.js'
 import { parse, type Schema, shape } from './schema.js'
 
-/** The limits of a handler's signals: the bytes of one value, and the signals of one run. */
+/** The size limit of the value of one signal that a handler sends, as JSON. */
 const maxBytes = 32 << 10
 export const maxSignals = 128
 
-/** The declaration of a signal that the node relays. */
+/**
+ * The result of `relay()`. It declares a signal that the node forwards from one client to the others, without running a
+ * handler.
+ */
 export interface Relayed<T> extends Schema<T> {
   readonly relayed: true
 }
@@ -17,7 +20,10 @@ export function relay<T = void>(): Relayed<NoInfer<T>> {
   return { ...shape<T>(), relayed: true }
 }
 
-/** Returns a handler's signal as the app protocol carries it. `to` is the id of a member or tab, or undefined for all. */
+/**
+ * Validates a signal that a handler sends to clients, and encodes it as JSON text for the node. `to` is the id of the
+ * receiving member or browser tab, or undefined to reach all clients.
+ */
 export function encodeSignal(type: SessionType, to: string | undefined, name: string, value: unknown): string {
   if (!type.signals.has(name)) throw new TypeError(`no signal "${name}": add it to signals`)
   const text = encodeForClients(parse(type.signals.get(name), value, name), 'the signal') ?? 'null'

@@ -38,8 +38,8 @@ export class StateShape {
   }
 
   /**
-   * Creates the `state` object for a draft. The object is not extensible, so an assignment to an undeclared field
-   * throws instead of being lost.
+   * Creates a handler's `state` object, whose fields read and write `draft`, the handler's private copy of the state.
+   * The object is not extensible, so an assignment to an undeclared field throws instead of being lost.
    */
   createObject(draft: Draft): object {
     const object = Object.defineProperty({}, draftKey, { value: draft })
@@ -59,13 +59,16 @@ export class Draft {
   readonly #used = new Map<Field, Copy>()
   #ended = false
 
-  /** If `writable` is true, the draft also detects assignments to properties nested in a field's default value. */
+  /**
+   * `base` is the session's stored state. `writable` is true if the handler may change the state. Assignments inside a
+   * field's default value are then tracked, so that the field is stored even if it still equals the default.
+   */
   constructor(
     readonly base: State,
     private readonly writable = false,
   ) {}
 
-  /** Returns the `state` of the run's handler. */
+  /** Creates the object that the handler gets as `tx.state` or `view.state`. */
   createState(shape: StateShape): object {
     return shape.createObject(this)
   }
@@ -95,7 +98,10 @@ export class Draft {
     this.#ended = true
   }
 
-  /** Returns the fields that differ from the base. A default that was only read is not a change. */
+  /**
+   * Returns the state fields that the handler has changed, as JSON texts. A field that is not stored, and whose default
+   * value was only read, does not count as changed.
+   */
   collectChanges(): Changes {
     const changes = new Map<string, string | undefined>()
     for (const [field, { value, assigned }] of this.#used) {
@@ -108,9 +114,9 @@ export class Draft {
 }
 
 /**
- * Sets `copy.assigned` when a property of the default `value` is assigned, at any depth. Comparing values would miss an
- * assignment that equals the default. That value would not be stored, and would change with a later default. Accessors
- * are used because structuredClone rejects a Proxy.
+ * Sets `copy.assigned` when a handler assigns to a property, at any depth, of `value`, a state field's default value.
+ * Comparing values would miss an assignment that equals the default. The field would then not be stored, and would
+ * change if a later release changed the default. Accessors are used because structuredClone rejects a Proxy.
  */
 function watchAssignments(value: unknown, copy: Copy): void {
   if (typeof value !== 'object' || value === null) return
@@ -125,13 +131,16 @@ function watchAssignments(value: unknown, copy: Copy): void {
       },
     })
   }
-  // Otherwise console.log shows [Getter/Setter].
+  // Make console.log show the properties' values instead of [Getter/Setter].
   Object.defineProperty(value, Symbol.for('nodejs.util.inspect.custom'), {
     value: () => (Array.isArray(value) ? [...value] : { ...value }),
   })
 }
 
-/** The draft of `migrate`. Its state is a plain object with the fields that are stored, whether or not the type declares them. */
+/**
+ * The private copy of the state on which the `migrate` hook works. Here `tx.state` is a plain object with the fields
+ * that are stored, whether or not the type declares them.
+ */
 export class MigrationDraft extends Draft {
   readonly #fields: Record<string, unknown> = Object.fromEntries(
     [...this.base].map(([key, text]) => [key, decode(text)]),

@@ -18,10 +18,13 @@ const logs: Logger[] = [] // the loggers of the apps in this process
 function onRejection(reason: unknown): void {
   if (errorsOfEndedRuns.has(reason as object))
     logs[0]?.error('baton: a handler has left work behind that it did not await:', reason)
-  else if (process.listenerCount('unhandledRejection') === 1) throw reason // Node.js's default behaviour
+  else if (process.listenerCount('unhandledRejection') === 1) throw reason // with no other listener, crash as Node.js does by default
 }
 
-/** Logs unhandled rejections whose error `runHasEnded` has marked, until the returned function is called. */
+/**
+ * Logs the unhandled rejections of code that has outlived its handler or task, instead of letting them end the process.
+ * Returns a function that turns this off.
+ */
 export function catchStrayErrors(log: Logger): () => void {
   if (logs.push(log) === 1) process.on('unhandledRejection', onRejection)
   let isStopped = false

@@ -5,14 +5,17 @@ import type { StepNotes } from './protocol.js'
 import { runHasEnded } from './strays.js'
 
 /**
- * Sends a message for a task's attempt, and resolves to the node's response. `members` has the message's other fields,
- * as JSON text without braces.
+ * Sends a protocol message of the given `type` for a running task, and resolves to the node's response. `notes` has the
+ * fields that report on workflow steps. `members` has the message's other fields, as JSON text without braces.
  */
 export type Ask = (type: string, notes: StepNotes, members: string) => Promise<any>
 
 const maxValueBytes = 1008 << 10
 
-/** Returns the JSON text of a value that a task passes to its session. */
+/**
+ * Returns the JSON text of a value that a task passes to its session. Throws an error that names `subject` if the value
+ * is too large or is not JSON.
+ */
 export function encodeValue(value: unknown, subject: string): string {
   const text = encode(value, subject) ?? 'null'
   if (Buffer.byteLength(text) > maxValueBytes)
@@ -25,7 +28,10 @@ export function encodeValue(value: unknown, subject: string): string {
  * not await them.
  */
 export class TaskRequests {
-  /** What the attempt's next message must tell the node about steps. */
+  /**
+   * The workflow steps that the task has replayed from recorded results, or wrongly run at the same time, since its
+   * last message. The next message reports them to the node.
+   */
   notes: StepNotes = {}
   #last: Promise<unknown> = Promise.resolve()
   #hasEnded = false
@@ -47,7 +53,11 @@ export class TaskRequests {
     return result
   }
 
-  /** Sends a message to the node, together with the pending `notes`. Call it only from an action passed to `inTurn`. */
+  /**
+   * Sends a message to the node, together with the unsent `notes` about workflow steps, and resolves to the response.
+   * `members` has the message's fields, as JSON text without braces. Call `ask` only inside `inTurn`, which keeps
+   * requests from overlapping.
+   */
   ask(type: string, members: string): Promise<any> {
     const { notes } = this
     this.notes = {}

@@ -25,7 +25,8 @@ export class Ticker {
     }
   }
 
-  // A late tick does not delay the next. Ticks that are a whole period late are left out.
+  // Starts the timer for all functions that run `hz` times a second. A late tick does not delay the next one, and ticks
+  // that are a whole period late are skipped.
   #start(hz: number): Rate {
     const periodMs = 1000 / hz
     const rate: Rate = { ticks: new Set() }

@@ -31,10 +31,13 @@ import type { Draft } from './state.js'
 import type { RunStreams } from './streams/run.js'
 import type { Stream } from './streams/types.js'
 
-/** The kinds of runs that a client causes. */
+/** The kinds of handler runs that serve a client's request. Only these have a `tx.member`. */
 const kindsWithCaller = new Set(['call', 'query', 'stream_open', 'stream_message', 'stream_end'])
 
-/** The `tx` of a handler. It encodes values at once, so later changes to them have no effect. */
+/**
+ * The `tx` of a handler. Its methods, such as `push`, encode their arguments at once, so changing an argument
+ * afterwards does not change what is sent.
+ */
 export class Transaction implements TxMembers<object> {
   readonly #type: SessionType
   readonly #run: RunMessage
@@ -46,7 +49,7 @@ export class Transaction implements TxMembers<object> {
   readonly #streams: RunStreams | undefined
   #state: object | undefined
   #members: readonly Member[] | undefined
-  #tasks: readonly TaskEntry[] | undefined // includes this run's starts and cancellations
+  #tasks: readonly TaskEntry[] | undefined // the running tasks, updated as this handler starts and cancels tasks
 
   constructor(
     type: SessionType,
@@ -197,7 +200,7 @@ export class Transaction implements TxMembers<object> {
   steps(name: string, options?: Keyed): Promise<any> {
     if (!this.#type.tasks.has(name)) throw new TypeError(`no task "${name}": add it to tasks`)
     const outcomes = readJournal(this.#channel!, { name, key: keyOf(options) })
-    outcomes.catch(() => {}) // a read that nobody awaits fails the handler, and must not end the process
+    outcomes.catch(() => {}) // avoids an unhandled rejection if the handler does not await the result
     return outcomes
   }
 
@@ -278,7 +281,8 @@ export class Transaction implements TxMembers<object> {
     this.#add('signals', encodeSignal(this.#type, to, name, value))
   }
 
-  // Encodes an alarm or a task.
+  // Returns the JSON text that sets an alarm or starts a task: `fields` plus `input`, which is checked against its
+  // declared schema. `subject` names the input in error messages.
   #withInput(fields: Keyed & { name: string }, input: unknown, subject: string): string {
     return withMember(fields, 'input', encode(parse(this.#type.inputs.get(fields.name), input, 'input'), subject))
   }

@@ -4,7 +4,8 @@ import v8 from 'node:v8'
 import type { Outbox } from './outbox.js'
 
 /**
- * A user's accumulated time is reported to the node as soon as it reaches `reportMs`, and otherwise after `delayMs`.
+ * A user's accumulated handler processing time is reported to the node as soon as it reaches `reportMs`, and otherwise
+ * after `delayMs`.
  */
 const reportMs = 5
 const delayMs = 100
@@ -48,7 +49,7 @@ function followPromises(): void {
       },
     })
   } catch {
-    /* Other runtimes than Node.js lack these hooks. A run then counts up to its first await. */
+    // Only Node.js has promise hooks. Elsewhere, a handler's time is measured only up to its first await.
   }
 }
 
@@ -65,7 +66,8 @@ export class Usage {
    */
   measure(account: number, run: (end: () => void) => void): void {
     if (!followsPromises) followPromises()
-    // Work that outlives the handler, such as a library's loop, is not charged, because it may serve other users.
+    // Work that outlives the handler, such as a library's loop, does not count towards the user's rate limit, because
+    // it may serve other users.
     let isEnded = false
     const meter: Meter = ms => {
       if (!isEnded) this.#add(account, ms)

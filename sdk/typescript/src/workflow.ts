@@ -16,21 +16,24 @@ import { encodeValue, type TaskRequests } from './task-requests.js'
  * garbage-collected.
  */
 export class Workflow {
-  /** The attempt number of the current step. `resume` is that step's last checkpoint. */
+  /** The attempt number of the current workflow step, starting at 1. */
   attempt: number
   resume: unknown
 
   /**
-   * The outcomes of steps and waits that the node has sent, by key. Each is deleted when it is used, so that a
-   * duplicate name is sent to the node, which refuses it.
+   * The outcomes of steps and waits that the node has sent, under the keys `step:NAME` and `wait:NAME`. Each is deleted
+   * when it is used. A task that wrongly uses a name twice must therefore ask the node, which refuses the duplicate.
    */
   readonly #outcomes: Map<string, JournalEntry>
   #usesSteps: boolean
-  /** The key of the step or wait in progress, if any. For the steps of an `all` call, it is the first one's key. */
+  /**
+   * The step or wait in progress, as `step:NAME` or `wait:NAME`, or undefined if there is none. If steps run in
+   * parallel, it is the first of them.
+   */
   #present: string | undefined
   #hasOverlap = false
 
-  /** `onException` gets what the function of a step has thrown. */
+  /** `onException` is called with the step's name and the error whenever a step's function throws. */
   constructor(
     task: TaskMessage,
     private readonly requests: TaskRequests,
@@ -81,14 +84,19 @@ export class Workflow {
   }
 
   /**
-   * Wraps the promise of a task's read, call or output. Between the steps of a workflow, the result never settles once
-   * the attempt is over. Inside a step, and in a task without steps, it rejects instead, so that the code stops.
+   * Wraps the promise of a task's request to the node, such as `call` or `emit`. If the request is made between
+   * workflow steps and the attempt is cancelled, the returned promise never settles, so that the task cannot mistake
+   * the cancellation for a failure. Inside a step, and in a task without steps, `request` is returned unchanged, so
+   * that its rejection stops the code.
    */
   guard<T>(request: Promise<T>): Promise<T> {
     return this.#usesSteps && this.#present === undefined ? this.#unlessOver(request) : request
   }
 
-  /** Is called when the task's function has returned or thrown. */
+  /**
+   * Called when the task's function has returned or thrown. If a step or wait is still in progress, the task has failed
+   * to await it, and that mistake is recorded for the node.
+   */
   end(): void {
     if (this.#present !== undefined) this.#noteOverlap('')
   }
@@ -98,7 +106,7 @@ export class Workflow {
   }
 
   #checkNotOver(): void {
-    if (this.#isOver) throw new Error('the attempt is over') // the task does not get this error
+    if (this.#isOver) throw new Error('the attempt is over') // only unwinds this class's code; #unlessOver hides it from the task
   }
 
   #wait<T>(name: string, timeoutMs: number, convert: (outcome: JournalEntry) => T): Promise<T> {
@@ -126,7 +134,7 @@ export class Workflow {
     return this.#request(keys, begin, convert)
   }
 
-  /** Runs the function of a step, and reports how it has ended. */
+  /** Runs the function of a step, and sends its result or error to the node. */
   async #runFunction(key: string, run: StepFunction, idempotencyKey: string): Promise<void> {
     let members = `"step":${JSON.stringify(key)}`
     try {
@@ -156,20 +164,24 @@ export class Workflow {
   }
 
   async #replay(keys: string[]): Promise<void> {
-    await nextTurn() // lets a concurrent step or wait begin, so that the overlap is detected
+    await nextTurn() // if the task wrongly starts another step without awaiting this one, that is detected meanwhile
     await this.requests.inTurn('a step', () => {
       this.#checkNotOver()
       ;(this.requests.notes.replayed ??= []).push(...keys)
     })
   }
 
-  /** Removes and returns the outcomes of `keys`, which ends the step or wait in progress. */
+  /**
+   * Marks the step or wait in progress as ended. Returns the recorded outcomes of the steps or waits `keys`, and
+   * removes them from the cache.
+   */
   #takeOutcomes(keys: string[]): JournalEntry[] {
     this.#checkNotOver()
     const outcomes = keys.map(key => this.#outcomes.get(key)!)
     for (const key of keys) this.#outcomes.delete(key)
     this.#present = undefined
-    // An outcome without `order` is from a step that has just run, so the next step begins with its first attempt.
+    // After a step that has really run, reset the attempt number and the checkpoint for the next step. Only outcomes
+    // that are replayed from an earlier attempt have `order`, their position in the task's history.
     if (outcomes.some(outcome => outcome.order === undefined)) {
       this.attempt = 1
       this.resume = undefined
@@ -178,7 +190,7 @@ export class Workflow {
   }
 
   async #askAfterTurn(type: string, members: string): Promise<void> {
-    await nextTurn() // lets a concurrent step or wait begin, so that the overlap is detected
+    await nextTurn() // if the task wrongly starts another step without awaiting this one, that is detected meanwhile
     await this.#ask(type, members)
   }
 
@@ -198,8 +210,8 @@ export class Workflow {
   }
 
   /**
-   * Records that `second` overlaps the step or wait in progress, which ends the attempt. Returns false if the attempt
-   * was already over.
+   * Records that the task has begun the step or wait `second` without awaiting the one in progress, or has returned if
+   * `second` is ''. This mistake ends the task's attempt. Returns false if the attempt was already over.
    */
   #noteOverlap(second: string): boolean {
     if (this.#isOver) return false
@@ -208,7 +220,10 @@ export class Workflow {
     return true
   }
 
-  /** Returns a promise that settles like `promise`, or never if the attempt is over by then. */
+  /**
+   * Returns a promise that settles like `promise`, or never if the task's attempt has been cancelled or abandoned by
+   * then.
+   */
   #unlessOver<T>(promise: Promise<T>): Promise<T> {
     const guarded = new Promise<T>((resolve, reject) =>
       promise.then(

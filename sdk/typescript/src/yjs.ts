@@ -23,12 +23,18 @@ import { abandon, Writes } from './yjs/writes.js'
 
 export { type ImportOptions, importYDoc } from './yjs/import.js'
 
-/** The memory of a document's session. Read it as `tx.peekMemory().doc`, and change it only through `editYDoc`. */
+/**
+ * The `memory` object of a session that holds a Yjs document. Read the document as `tx.peekMemory().doc`, and change it
+ * only through `editYDoc`.
+ */
 export interface YMemory {
   readonly doc: Y.Doc
 }
 
-/** `Context` is the type of the session's transactions. */
+/**
+ * The options that `defineYDoc` takes in addition to those of `defineSession`. `Context` is the type of the handlers'
+ * `tx`.
+ */
 export interface YDocOptions<Context = Tx<any>> {
   /** How long a document lives after its last use, as in `defineSession`. The default is 'never'. */
   ttlSeconds?: number | 'never'
@@ -44,11 +50,15 @@ export interface YDocOptions<Context = Tx<any>> {
    */
   gc?: boolean
   /**
-   * The lowest `schemaVersion` of a provider that may write. The default is 0. A document remembers the highest minimum
-   * under which it was changed, even if you roll your app back.
+   * Keeps outdated clients from editing: a client's Yjs provider may write only if its `schemaVersion` option is at
+   * least this number. The default is 0. A document keeps enforcing the highest minimum under which it was changed,
+   * even if you roll your app back.
    */
   minSchemaVersion?: number
-  /** Runs two seconds after a change, once for all changes up to then. It is an alarm: if it throws, it is retried, and the changes stay. */
+  /**
+   * Runs two seconds after the document has changed, once for all changes up to then. It has its own transaction: if it
+   * throws, it is retried, and the document's changes are not undone.
+   */
   onChange?: (tx: Context) => unknown
   /** Not allowed, because the session's memory holds the Yjs document. */
   memory?: never
@@ -155,9 +165,10 @@ export async function readYDoc(context: { readonly session: string; readonly sta
 }
 
 /**
- * Changes the document in a call, an alarm or a hook. The change is committed with the transaction, and pages get it like any other.
- * `change` must be synchronous. If it throws, or its update is refused as a page's would be, the result rejects and the document
- * stays as it was. The edits of one handler may have 2 MiB. Await the result.
+ * Changes the document in a call, an alarm or a hook. The change is committed with the transaction, and pages get it
+ * like any other. `change` must be synchronous. If it throws, or its update fails the checks that apply to clients'
+ * updates, such as `maxBytes`, the promise rejects and the document stays as it was. The edits of one handler may total
+ * 2 MiB. Await the result.
  */
 export function editYDoc(tx: { readonly memory: YMemory }, change: (doc: Y.Doc) => void): Promise<void> {
   return edit(tx as DocTx, change)

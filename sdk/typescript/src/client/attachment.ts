@@ -12,30 +12,46 @@ export type State =
   /** The page has no call, query, `follow` or `pushes` that needs a connection. */
   | { is: 'idle' }
   /**
-   * `node` serves the session. Before that, no node served it for `pauseMs` milliseconds. `planned` is true if the page
-   * has followed a move without losing its attachment. `gap` is true if state that a Go handler keeps only in memory
-   * was lost.
+   * The client is connected, and the node named `node` serves the session. `pauseMs` is how long the preceding
+   * interruption lasted. `planned` is true if the session was handed over to this node without disconnecting the
+   * client. `gap` is true if state that a Go handler keeps only in memory was lost.
    */
   | { is: 'live'; node: string; planned: boolean; pauseMs: number; gap: boolean }
-  /** No node serves the page at present. Requests wait until their timeout. `error` is the last failure. */
+  /**
+   * The client is connecting or reconnecting to the session. Requests wait for the connection until they time out.
+   * `error` says why the last attempt to connect has failed.
+   */
   | { is: 'away'; error?: BatonError }
   /** The session, or the page's access to it, has ended. */
   | { is: 'ended'; error: unknown }
 
-/** A session, and the page's access to it. */
+/**
+ * What a client needs to connect to one session: the session's id, the shared WebSocket, and the secret or tokens that
+ * give access.
+ */
 export interface Access {
   readonly connection: Connection
   id: string
-  /** The secret from the session's ticket. Undefined if the user's credentials alone give access. */
+  /**
+   * The secret that gives access to the session, taken from the ticket that `create` returned. Undefined if the user's
+   * credentials alone give access.
+   */
   readonly secret?: Uint8Array
-  /** Whether a handle without a ticket may create the session if it does not exist. */
+  /**
+   * Whether connecting creates the session if it does not exist. It applies only if access comes from the user's
+   * credentials, not from `secret`.
+   */
   readonly open?: boolean
   /**
-   * A push position from the first session that the handle reached. Nodes use the position to refuse the handle if a
-   * later session has the same id (invariant P3).
+   * Identifies the session that this handle first reached, by a position in that session's pushes. If the session is
+   * deleted and another is created with the same id, nodes notice the mismatch and refuse the handle. Undefined until
+   * the first contact.
    */
   known?: string
-  /** A random secret that all attachments of one handle send, so that the session counts them as one tab. */
+  /**
+   * A random secret that a session handle sends on each of its channels, so that the session counts them all as one
+   * browser tab.
+   */
   readonly tab: Uint8Array
   readonly tokens: Tokens
   readonly starts: Starts
@@ -53,20 +69,26 @@ export interface Opening {
 
 export interface AttachmentOptions {
   opening?: Opening
-  /** The first attempt to attach waits for this promise. */
+  /** If set, the client does not begin to connect to the session until this promise has resolved. */
   ready?: Promise<void>
-  /** If true, a refusal for lack of permission does not make the attachment fetch a new token. See TokenUse. */
+  /**
+   * If true, the user's cached token counts as up to date: if a node denies permission, the client does not retry with
+   * a new token.
+   */
   trustsToken?: boolean
 }
 
 /** How long the client waits for the response to an Open or Attach frame. Retries wait up to four times as long. */
 const responseMs = 2500
 /**
- * How long the client waits for the target of a move after the channel to the old owner has ended. That channel often
- * ends before the new owner begins to serve.
+ * When a session moves between nodes, how long the client waits for the new node after the old one has closed its
+ * channel. The old node often does so before the new one is ready. After this time, the client reconnects from scratch.
  */
 const pivotMs = 1000
-/** How long all nodes must respond with `wrong_cluster` before the attachment ends with that error. */
+/**
+ * How long the client keeps trying to reconnect while all nodes respond with `wrong_cluster`, meaning that they belong
+ * to another cluster than before. Then it gives up with that error.
+ */
 const wrongClusterMs = 3000
 
 const hopelessCodes = [
@@ -80,7 +102,9 @@ const hopelessCodes = [
 /** The error codes which say that the session, the connection or the user has reached its limit of clients. */
 export const noPlaceCodes = ['too_many', 'connection_full', 'quota_exceeded']
 
-/** A channel to the target of a move, opened in advance while the old owner still serves the session. */
+/**
+ * A channel to the node to which a session is moving, opened in advance while the old node still serves the session.
+ */
 interface Warm {
   channel: Channel
   pivot: Frame<'pivot'>
@@ -88,14 +112,24 @@ interface Warm {
   accepted: boolean
 }
 
-/** Keeps one client instance attached to its session's owner, through moves and failovers; see docs/reference/protocol.md. */
+/**
+ * A client's logical connection to one session. It keeps a channel open to the node that owns the session, and
+ * reconnects when the session moves or that node fails. The session knows each attachment as a "client instance" with a
+ * random id; see docs/reference/protocol.md.
+ */
 export abstract class Attachment implements ChannelUser, ConnectionUser {
   state: State = { is: 'away' }
   onstate = (): void => {}
   hasBeenLive = false
-  /** The last Attached frame that this client instance has received. */
+  /**
+   * The Attached frame with which a node has last accepted this client. Undefined before the first, and after the
+   * session has forgotten the client.
+   */
   protected attached: Frame<'attached'> | undefined
-  /** The highest epoch of the session that this client instance has seen. */
+  /**
+   * The highest epoch of the session that this client has seen. The epoch rises whenever another node takes over the
+   * session, so frames with a lower one are stale.
+   */
   epoch = 0
   readonly #pause = new Pause()
   readonly #token: TokenUse
@@ -117,7 +151,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     this.#opening = opening
     this.#token = new TokenUse(access.tokens, trustsToken)
     access.connection.add(this)
-    void Promise.resolve(ready).then(() => this.#hunt(0)) // after the constructor of the subclass
+    void Promise.resolve(ready).then(() => this.#hunt(0)) // connect only after the subclass's constructor has run
   }
 
   abstract isWaiting(): boolean
@@ -125,25 +159,34 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   protected abstract role(): Fields<'attach'>
   /**
    * Sends pending requests again. Called when the channel for requests (`outlet`) has changed, or when the client has
-   * attached to an owner that may not have received them.
+   * attached to a node that may not have received them.
    */
   protected abstract resume(): void
   protected abstract receive(frame: Frame): void
   protected abstract acknowledge(channel: Channel): void
   /**
-   * Called when the session no longer knows this client instance, and the attachment starts over with a new instance
-   * id.
+   * Called when the session has forgotten this client, and with it the outcomes of its requests. The attachment then
+   * connects again as a new client.
    */
   protected abstract restart(error: BatonError): void
   protected abstract ended(error: unknown): void
-  /** Called when an owner begins or continues to serve the session: after each Attached or Unfrozen frame. */
+  /**
+   * Called when a node is ready to serve the session: after the client has connected, and after a move of the session
+   * to another node was aborted.
+   */
   protected served(): void {}
 
-  /** The channel for requests, if there is one at present. */
+  /**
+   * The channel on which to send requests, or undefined while disconnected. While the session is paused for a move to
+   * another node, it is the channel to that new node.
+   */
   protected get outlet(): Channel | undefined {
     return this.#frozenAt === undefined ? this.#serving : this.#warm?.channel
   }
-  /** The channel to the owner, unless the owner has frozen the session for a move. */
+  /**
+   * The channel to the node that owns the session. Undefined while disconnected, and while the session is paused for a
+   * move to another node.
+   */
   get unfrozen(): Channel | undefined {
     return this.#frozenAt === undefined ? this.#serving : undefined
   }
@@ -152,7 +195,10 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     return this.state.is === 'ended' || this.state.is === 'idle'
   }
 
-  /** Ends the attachment: with an error, or because the page no longer needs it. */
+  /**
+   * Disconnects from the session for good. Pass the `error` that is the cause, or nothing if the connection is just no
+   * longer needed.
+   */
   end(error?: unknown): void {
     if (this.isEnded) return
     this.#set(error === undefined ? { is: 'idle' } : { is: 'ended', error })
@@ -180,7 +226,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     else if (channel === this.#serving) this.reattach()
   }
 
-  /** Closes the channel to the owner, and attaches again after a delay. */
+  /** Closes the channel to the session's node, and connects to the session again after `delayMs`. */
   protected reattach(delayMs = 0): void {
     this.#serving?.close()
     this.#serving = undefined
@@ -193,7 +239,11 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     void this.#hunt(delayMs)
   }
 
-  /** Handles `error` if it ends the access to the session or ends this client instance. Reports whether it did so. */
+  /**
+   * Handles the errors that a plain retry cannot fix, and returns false for all others. If the session or the user's
+   * access has ended, the attachment ends. If the session has forgotten this client, the attachment reconnects as a new
+   * client.
+   */
   protected handleFinal(error: BatonError): boolean {
     if (error.code === 'revoked') this.access.tokens.forget()
     if (error.code === 'logged_out') this.access.tokens.login.endForOtherUser()
@@ -242,10 +292,10 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
         const last = await this.#try(socket, relayTo, responseMs * 2 ** (round % 3))
         if (this.#serving || this.isEnded) break
         relayTo = last?.kind === 'redirect' ? last.owner.id : undefined
-        if (relayTo) this.#opening = undefined // the session is open
+        if (relayTo) this.#opening = undefined // a redirect shows that the session exists, so do not create it again
         if (last?.kind === 'bye') this.#onRefusal(socket, last)
-        // After an owner's crash, a node sends the first `retry` only once that owner is fenced. The new owner is then
-        // about to serve, so the client retries without a delay.
+        // Retry without a delay after the first few redirects, and after a first `retry` error. When the session's node
+        // has crashed, that error is sent only once another node is about to take over.
         if (
           this.isEnded ||
           (relayTo && round < 4) ||
@@ -255,7 +305,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
         await this.#pause.wait(Math.max(roundDelayMs(round), last?.kind === 'bye' ? last.retryAfterUs / 1000 : 0))
       }
     } catch (error) {
-      // the user has logged out, or the platform has no WebSocket
+      // Give up, because a retry cannot help: the user has logged out, or the platform has no WebSocket.
       this.end(error)
     }
     this.#isHunting = false
@@ -274,8 +324,9 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   }
 
   /**
-   * Makes one attempt to attach, with an Open or Attach frame on a new channel. Resolves when the attempt has ended: to
-   * the node's refusal or redirect, if there is one.
+   * Makes one attempt to create or connect to the session, on a new channel of `socket`. `relayTo` is the id of the
+   * session's node, if a redirect has named it. Resolves to the frame with the node's refusal or redirect, or to
+   * undefined after success, a timeout or the loss of the channel.
    */
   #try(socket: Socket, relayTo: string | undefined, timeoutMs: number): Promise<Frame | undefined> {
     const opening = this.#opening,
@@ -334,7 +385,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     } else if (code === 'wrong_cluster') {
       this.#onWrongCluster(socket, error, bye.clusterId)
     } else if (opening && !opening.isNamed && bye.otherSession) {
-      // the id belongs to a cell that is down
+      // The generated session id belongs to a part of the cluster in which this node cannot create sessions now. Use
+      // the id that the node offers instead.
       this.access.id = bye.otherSession
       opening.nonce = bye.otherNonce
       this.access.tokens.forget()
@@ -350,9 +402,9 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   }
 
   /**
-   * Handles the error `wrong_cluster`. If the first half of the cluster id is unchanged, the cluster was restored from
-   * a backup, and the client attaches as a new instance. Otherwise the client tries the other nodes, and finally gives
-   * up.
+   * Handles the error `wrong_cluster`: the node's `clusterId` differs from the one that the client saw before. If the
+   * first half of the cluster id is unchanged, the cluster was restored from a backup, and the client connects again as
+   * a new client. Otherwise the client tries the other nodes, and finally gives up.
    */
   #onWrongCluster(socket: Socket, error: BatonError, clusterId: Uint8Array): void {
     const { connection } = this.access
@@ -376,7 +428,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     if (frame.identityTag && frame.identityTag !== login.identityTag) return this.end(login.ended!.error)
     const isWarm = channel === this.#warm?.channel
     if (frame.epoch < this.epoch) return isWarm ? this.#dropWarm() : this.#trying?.settle()
-    // The target of a move keeps the requests that it has received since the freeze.
+    // While the session was paused for its move, requests already went to the new node. That node has kept them, so
+    // they need not be sent again.
     const hasRequests = isWarm && this.#frozenAt !== undefined
     const pauseMs = now() - (this.#frozenAt ?? this.#lostAt ?? now())
     this.#serving?.close()
@@ -414,7 +467,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
       case 'bye': {
         const error = errorOf(frame)
         if (this.handleFinal(error)) return
-        if (error.code === 'ok') return this.end() // the response to a detach
+        if (error.code === 'ok') return this.end() // the node confirms that the client has left, as requested
         if (error.code === 'token_expired') this.#token.renews(error)
         this.#judgeNode(channel.socket, error)
         return this.reattach(frame.retryAfterUs / 1000)
@@ -440,7 +493,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #onTargetFrame(warm: Warm, frame: Frame): void {
     if (frame.kind === 'warm') warm.accepted = true
     else if (frame.kind === 'response') this.receive(frame)
-    // Retry, because the relaying node may have used a stale connection from before the target restarted.
+    // Connecting in advance to the session's next node has failed. Retry, because the node in between may have used a
+    // stale connection from before the next node restarted.
     else if (frame.kind === 'bye' && this.#serving && !warm.accepted && warm.tries < 3 && errorOf(frame).retryable)
       this.#warmUp(warm.pivot, warm.tries + 1)
     else this.#dropWarm()
@@ -450,6 +504,6 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     if (!this.#warm) return
     this.#warm.channel.close()
     this.#warm = undefined
-    this.#pause.wake() // the loop that reattaches may be waiting for the target
+    this.#pause.wake() // the reconnect loop may be waiting for the channel that was just closed
   }
 }

@@ -71,32 +71,34 @@ export abstract class BaseClient {
   }
 
   /**
-   * Returns a handle of a session, without sending a request. `T` is `typeof` a result of `defineSession`.
+   * Returns a handle for the session `id`, without sending a request. `T` is `typeof` a result of `defineSession`.
    *
    * If the client has `credentials`, the `authorize` hook of the session's type decides what the user may do. With
-   * `open`, the handle's first use opens a missing session if the type's `authorizeOpen` allows that. For a back end,
+   * `open`, the handle's first use creates a missing session if the type's `authorizeOpen` allows that. For a back end,
    * `open` applies to calls, and needs no `authorizeOpen`.
    *
-   * Once a user's handle has reached a session, the handle never opens that id again, and never reaches a later session
-   * with the same id. No handle can open an id that `create` has generated.
+   * Once a user's handle has reached a session, the handle never creates that session again, and never reaches a later
+   * session with the same id. `open` has no effect for an id that `create` has generated.
    */
   session<T extends AnyType = AnyType>(id: string, { open = false } = {}): Session<T> {
     return new this.shared.Handle(this.shared, id, { token: this.#token, open })
   }
 
   /**
-   * Yields the sessions of one type that have a tag, the highest order first. It requests 100 at a time, and activates
-   * no session. To continue an earlier list, pass its last session as `after`. A session whose order changes meanwhile
-   * may be missed or repeated.
+   * Yields the sessions of one type whose handlers have set `options.tag` with `tx.setListing`, sorted by the `order`
+   * that they set, highest first. It fetches 100 at a time, and does not load the sessions or run their handlers. To
+   * continue an earlier list, pass its last result as `after`. A session whose `order` changes meanwhile may be missed
+   * or repeated.
    */
   list<Summary = any>(
     type: string,
     options: RequestOptions & TagOptions & { after?: Pick<ListedSession, 'id' | 'order'> },
   ): AsyncGenerator<ListedSession<Summary>, void>
   /**
-   * Yields the sessions that were opened with the user's identity or, for a back end, those that its token covers, in the
-   * order of their ids. `type` is a session type, or a prefix of ids that has a colon. Only back ends may name an `identity`.
-   * It throws a TypeError if that option is present and empty.
+   * Yields sessions in the order of their ids. A user gets the sessions that were created by or for that user. A back
+   * end gets all that its API token may access, or with `identity` only those of that user. `type` restricts the list
+   * to a session type or, if it contains a colon, to a prefix of ids. Throws a TypeError if `identity` is present but
+   * undefined or ''.
    */
   list(
     type?: string,
@@ -131,12 +133,14 @@ export abstract class BaseClient {
   /**
    * Creates a session of a type, and returns its handle. The id is generated, such as `doc:~3f9a…`, and nobody can open
    * it again after the session has ended. For a user, the type's `authorizeOpen` must allow the session, and the handle
-   * uses the user's credentials. A back end also gets the session's `ticket`.
+   * uses the user's credentials. A back end also gets the session's `ticket`, a secret string that gives its holder
+   * access.
    */
   create<T extends AnyType = AnyType>(type: string, options?: CreateOptions): Promise<Session<T>>
   /**
-   * Creates a session with a `ticket`, which a user's handle uses instead of a login. A user needs an open token: a JSON Web
-   * Token is refused. It fails with `session_exists` if the id is in use.
+   * Creates a session, and returns a handle whose `ticket` is a secret string that gives access to the session without
+   * the `authorize` hook. A user's credentials must be a token from a back end's `openToken`; a JSON Web Token is
+   * refused. Fails with `session_exists` if `options.id` is in use.
    */
   create<T extends AnyType = AnyType>(options?: TicketOptions): Promise<Session<T>>
   create(type: string | TicketOptions = {}, options: CreateOptions = {}): Promise<Session> {

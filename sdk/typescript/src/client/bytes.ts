@@ -71,7 +71,10 @@ export class Splitter {
   #length = 0
   #needed = 4
 
-  /** Adds bytes, and returns the units that they complete. */
+  /**
+   * Appends received bytes, and returns the length-prefixed units that are now complete, without their prefixes. An
+   * incomplete rest is kept for the next call.
+   */
   add(part: Uint8Array): Uint8Array[] {
     this.#parts.push(part)
     if ((this.#length += part.length) < this.#needed) return []

@@ -32,20 +32,24 @@ export interface Response {
 }
 
 interface Call extends Request {
-  /** The request's sequence number, or 0 until it has one. `attempt` counts how often the request was sent. */
+  /** The request's sequence number. It is 0 while the request is queued and has never been sent. */
   seq: number
   prev: number
   attempt: number
   /**
-   * When the call began, as a value of `now()`. Still undefined during a first attempt that is sent without waiting.
+   * When the call began, as a value of `now()`, for telling the node how long the call was delayed. It is set only
+   * after the first chance to send, so a call that goes out at once reports no delay.
    */
   waitsSince?: number
   /**
-   * The deadline that is sent to the owner. It is a little earlier than the page's own timeout, so that the owner's
-   * error, such as `no_app`, arrives first.
+   * The call's deadline for the node, as a value of `now()`. It is a little earlier than the client's own timeout, so
+   * that the node's more specific error, such as `no_app`, arrives first.
    */
   dueAt: number
-  /** True while the call waits until the listeners that started before it are attached. */
+  /**
+   * True while the call is held back until earlier subscriptions to pushes or signals have connected, so that they miss
+   * nothing that the call sends.
+   */
   isHeld?: boolean
   refusals: number
   refusal?: BatonError
@@ -56,15 +60,16 @@ interface Call extends Request {
 }
 
 /**
- * An attachment that sends numbered requests, each of which takes effect once. Each request acknowledges the replies
- * that have arrived, so that the session can delete them. A Caller makes the page a member of the session, unless it
- * only sends queries. In that case it attaches as a listener that gets no pushes.
+ * A connection to a session that carries calls and queries. Requests are numbered, so that each takes effect once even
+ * if it is sent again. Each request acknowledges the replies that have arrived, so that the session can delete them. A
+ * Caller makes the page a member of the session, unless it only sends queries. In that case it attaches as a listener
+ * that gets no pushes.
  */
 export class Caller extends Attachment {
   onsignals: ((frame: Frame<'signals'>) => void) | undefined
   /**
-   * The streams that the session has not released yet. They belong to the tab, so they continue if the client instance
-   * is replaced.
+   * The streams that are open, or whose closing the session has not confirmed yet. They continue even if this Caller
+   * has to reconnect as a new client.
    */
   readonly streams = new Set<StreamLink>()
   readonly #sent = new Map<number, Call>()
@@ -74,14 +79,17 @@ export class Caller extends Attachment {
   #queue: Call[] = []
   #seq = 0
   #lastWrite = 0
-  /** Writes before this time are refused, because the owner is overloaded. */
+  /**
+   * Until this time, a value of `now()`, writes fail without being sent, because the session's node has reported that
+   * it is overloaded.
+   */
   #pausedUntil = 0
   #reportsPauseOn: Channel | undefined
   #stopRetry: (() => void) | undefined
 
   /**
-   * `listens` is true for a Caller that only sends queries. Any other Caller first waits until the client's listeners
-   * are attached, so that they receive what the `onJoin` hook sends.
+   * `listens` is true for a Caller that only sends queries. Any other Caller first waits until the client's new
+   * subscriptions to pushes and signals have connected, so that they receive what the `onJoin` hook sends.
    */
   constructor(
     access: Access,
@@ -247,7 +255,8 @@ export class Caller extends Attachment {
       outlet !== this.#reportsPauseOn && waitsSince !== undefined && Math.round((now() - waitsSince) * 1000)
     this.#reportsPauseOn = outlet
     const timeoutUs = Math.max(1, Math.round((call.dueAt - now()) * 1000))
-    // Queries are confirmed through the Raft log. A page cannot rely on a lease, because its clock may stop.
+    // `confirmed` makes the node check through the Raft log that a query's reply is up to date. The cheaper check by a
+    // time-based lease is unsafe here, because a browser's clock may stop.
     outlet.send('request', {
       seq,
       attempt: call.attempt,
@@ -269,8 +278,8 @@ export class Caller extends Attachment {
   }
 
   /**
-   * Rejects a call with `error`. A write that already has a sequence number is also cancelled at the owner, because
-   * later writes name it as their predecessor.
+   * Rejects a call with `error`. A write that was already sent is also cancelled at the node. Writes run in order, so
+   * later ones would otherwise wait for it.
    */
   #giveUp(call: Call, error: unknown): void {
     call.isGivenUp = true
@@ -286,8 +295,8 @@ export class Caller extends Attachment {
   }
 
   /**
-   * Fails a call with the owner's last refusal. A write that was sent more than once is cancelled first, because
-   * another copy of it may still take effect (invariant R2).
+   * Fails a call with the last error that the node returned for it. A write that was sent more than once is cancelled
+   * at the node first, because another copy of it may still take effect.
    */
   #refuse(call: Call): void {
     if (call.writes && call.attempt > 1) this.#cancel(call)
@@ -340,11 +349,14 @@ export class Caller extends Attachment {
     else if (!this.handleFinal(error)) this.#retry(call, error)
   }
 
-  /** Handles the refusal of an attempt by an owner that is overloaded. */
+  /**
+   * Handles a call that an overloaded node has refused. The call fails, unless it is a write of which another copy may
+   * still take effect. After a refused write, new writes are rejected for about `error.retryAfterMs`.
+   */
   #shed(call: Call, error: BatonError): void {
     if (call.writes) {
       this.#pausedUntil = now() + jittered(error.retryAfterMs)
-      if (call.attempt > 1 || call.isCancelled) return this.#retry(call, error) // another copy may take effect
+      if (call.attempt > 1 || call.isCancelled) return this.#retry(call, error) // an earlier send of this write may still take effect
       if (call.seq !== this.#lastWrite) return this.#giveUp(call, error)
       // The only copy of this write was refused, and no later write depends on it, so no Cancel frame is needed.
       this.#lastWrite = call.prev
@@ -354,8 +366,8 @@ export class Caller extends Attachment {
   }
 
   /**
-   * Handles a refusal that has not used up the call's sequence number: sends the call again later, or fails it if a
-   * retry cannot help.
+   * Handles an error that the node has not recorded as the call's final outcome: sends the call again later, or fails
+   * it if a retry cannot help.
    */
   #retry(call: Call, error: BatonError): void {
     call.refusals++
@@ -375,7 +387,8 @@ export class Caller extends Attachment {
     })
   }
 
-  // The new instance sends the queries again. It must not send the writes, which may have taken effect.
+  // Called when the session has forgotten this client, and so can no longer detect repeated requests. Pending queries
+  // are queued again. Writes that were sent fail with `client_gone`, because they may have taken effect already.
   protected restart(error: BatonError): void {
     const sent = [...this.#sent.values()]
     this.#sent.clear()

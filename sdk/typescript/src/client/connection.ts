@@ -8,8 +8,8 @@ const headStartMs = 250
 const responseMsMin = 1000,
   firstDialMs = 2500
 /**
- * The bounds of the minimum interval between two switches away from a node that still responds. The interval doubles
- * while such switches recur; see `Connection.doubt`.
+ * The client switches to another node if its node seems cut off from the cluster. These are the bounds of the pause
+ * between two such switches, which doubles while they recur.
  */
 const patienceMsMin = 1000,
   patienceMsMax = 30_000
@@ -26,8 +26,8 @@ export interface ConnectionUser {
 }
 
 /**
- * Keeps one WebSocket open, to any node, as long as an attachment uses it. That node relays frames to the owners of the
- * sessions.
+ * Keeps one WebSocket open, to any node, as long as the client is using any session. That node forwards each session's
+ * frames to the node that owns the session.
  */
 export class Connection {
   readonly #users = new Set<ConnectionUser>()
@@ -36,7 +36,7 @@ export class Connection {
   #learned: string[] = []
   /** The addresses that lead to one node each, rather than to a proxy. */
   #direct: string[] = []
-  /** The address to dial after all others. */
+  /** The URL of a node that has just failed or seemed unhealthy, if any. It is dialed after all others. */
   #last: string | undefined
   #socket: Socket | undefined
   #dialing: Promise<void> | undefined
@@ -70,7 +70,7 @@ export class Connection {
     this.#pause.wake()
   }
 
-  /** Resolves to an open socket, without a time limit, or to undefined once no attachment uses the connection. */
+  /** Resolves to an open socket, without a time limit, or to undefined once no session needs the connection. */
   async socket(): Promise<Socket | undefined> {
     while (this.#users.size > 0 && (this.#dialing || !this.#socket)) await this.#startDial()
     return this.#socket
@@ -170,7 +170,7 @@ export class Connection {
         try {
           ws = new WebSocketClass(`${url.replace(/^http/, 'ws')}/baton`, 'baton.mux.1')
         } catch {
-          // for example, a secure page may not connect without TLS
+          // Skip a URL that the browser refuses outright, such as a ws: URL on an https page.
           return next()
         }
         const fail = () => {
@@ -221,7 +221,8 @@ export class Connection {
           if (frame.nodes.length > 1) ageMs = listAgeMs
           this.#learn(socket.url, frame)
         },
-        // The node ends the channel after its response, and also if it refuses the request.
+        // Schedule the next request for the list of nodes when the channel ends. The node ends it after both a response
+        // and a refusal.
         lost: () => {
           if (socket === this.#socket) this.#cancelHello = after(jittered(ageMs), () => this.#sendHello(socket))
         },

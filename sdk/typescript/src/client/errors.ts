@@ -1,4 +1,6 @@
-/** A refusal by the cluster or a handler, or a deadline that has passed. */
+/**
+ * The error of a failed request: the cluster or a handler has refused it, no node was reachable, or it has timed out.
+ */
 export class BatonError extends Error {
   override name = 'BatonError'
   /** One of Baton's codes, such as `unknown_session`; see docs/reference/errors.md. */
@@ -14,7 +16,10 @@ export class BatonError extends Error {
   readonly retryable: boolean
   /** How long to wait before a retry, if the cluster has refused the request with `overloaded`. It is 0 otherwise. */
   readonly retryAfterMs: number
-  /** The key that the failed request had, if it went over HTTP and can change the session. */
+  /**
+   * The idempotency key with which the failed request was sent. Pass it with a retry, so that the request takes effect
+   * at most once. Set only for writes that went over HTTP.
+   */
   idempotencyKey: string | undefined
 
   constructor(
@@ -77,11 +82,12 @@ export const endCodes = [
 export const tokenCodes = ['token_unknown', 'token_used', 'token_expired', 'token_wrong_session', 'not_authorised']
 /** The error codes with which a node or the application denies a user access. */
 export const refusalCodes = [...tokenCodes, 'permission_denied', 'application_error']
-/**
- * The error codes which say that the session has forgotten the client instance, and with it the outcomes of its calls.
- */
+/** The error codes which say that the session has forgotten this client, and with it the outcomes of its calls. */
 export const goneCodes = ['client_gone', 'displaced']
-/** The error codes after which the client must attach again before it retries the request. */
+/**
+ * The error codes after which the client must reconnect to the session, which may now be on another node, before it
+ * retries the request.
+ */
 export const elsewhereCodes = [
   'not_attached',
   'not_owner',
@@ -110,7 +116,7 @@ export const againCodes = [
   'no_app',
 ]
 
-/** Returns the error of a frame. */
+/** Converts the numeric error code and the message in a node's frame to a BatonError. */
 export function errorOf(frame: { code: number; message: string; retryAfterMs?: number }): BatonError {
   const code = names.get(frame.code) ?? `code_${frame.code}`
   const [, appCode, text] = (code === 'application_error' && /^([^:]*)(?:: (.*))?$/s.exec(frame.message)) || []

@@ -5,19 +5,20 @@ import { Pause } from './time.js'
 import { decodePush, type PushEvent } from './values.js'
 
 /**
- * How many pushes the application reads between two acknowledgements. The owner sends at most 256 unacknowledged
- * pushes, so a slow reader's backlog stays in the session's history instead of the page's memory.
+ * How many pushes the application reads between two acknowledgements. The node sends at most 256 unacknowledged pushes,
+ * so a slow reader's backlog stays in the session's history instead of the page's memory.
  */
 const ackEvery = 64
 /**
- * The maximum number of unread pushes in memory. At this limit they are replaced by a `gap` event. They can pile up
- * because the owner sends up to 256 more after each reconnect.
+ * The maximum number of unread pushes in memory. At this limit they are replaced by one `gap` event, which tells the
+ * application that it has missed pushes. They can pile up because the node sends up to 256 more after each reconnect.
  */
 const unreadMax = 1024
 
 /**
- * A position in a session's pushes. `life` distinguishes sessions that have had the same id, and changes when a session
- * is recovered. It is undefined for position 0, the beginning of any session.
+ * A position in a session's pushes. `seq` is the number of a push. `life` distinguishes sessions that have had the same
+ * id, and also changes when a session is restored from a backup. `life` is undefined for position 0, the beginning of
+ * any session.
  */
 interface Position {
   seq: number
@@ -31,7 +32,10 @@ function parsePosition(text: string | 0): Position {
   return { seq: Number(seq), life }
 }
 
-/** An attachment that receives a session's pushes in order, without making the page a member (invariant P5). */
+/**
+ * A connection to a session that receives the session's pushes in order, without making the client a member of the
+ * session.
+ */
 export class Follower extends Attachment {
   readonly #news = new Pause()
   /**
@@ -40,7 +44,10 @@ export class Follower extends Attachment {
    */
   #unread: (PushEvent | { type?: undefined; id: string })[] = []
   #readSinceAck = 0
-  /** The position after the last event received. A follower without a start position has none until it attaches. */
+  /**
+   * How far the session's pushes have been received. If no start position was given, it is undefined until the first
+   * connection.
+   */
   #position: Position | undefined
 
   private constructor(
@@ -60,7 +67,10 @@ export class Follower extends Attachment {
     return new Follower(access, after === undefined ? undefined : parsePosition(after), started)
   }
 
-  /** The position after all events that have arrived. */
+  /**
+   * How far the session's pushes have been received, in the format of the `after` option of `pushes`. Undefined before
+   * the first connection, if no start position was given.
+   */
   get position(): string | undefined {
     return this.#position && `${this.#position.seq}${this.#position.life ?? ''}`
   }
@@ -69,7 +79,10 @@ export class Follower extends Attachment {
     return !this.outlet
   }
 
-  /** Resolves to the next event, or to undefined after the last event of an attachment that has ended. */
+  /**
+   * Resolves to the next push, or notice of missed pushes. Resolves to undefined once this follower has ended and all
+   * its events were read.
+   */
   async next(): Promise<PushEvent | undefined> {
     for (;;) {
       while (this.#unread.length === 0 && !this.isEnded) await this.#news.wait()
@@ -79,7 +92,8 @@ export class Follower extends Attachment {
     }
   }
 
-  // `fresh` is false, because the owner sends no earlier pushes to a listener that sets it.
+  // Connects as a listener that wants the pushes after the current position. The flag `fresh`, which marks a first
+  // connection, is always false, because the node would otherwise send no earlier pushes.
   protected role(): Fields<'attach'> {
     return { listen: true, fresh: false, pushAck: this.#position?.seq ?? Number.MAX_SAFE_INTEGER }
   }
@@ -91,7 +105,8 @@ export class Follower extends Attachment {
     const firstEpoch = (position: Position) => position.life!.split('-')[1]
     if ((from.life ??= last.life) === last.life) this.#skipTo(this.attached!.pushFirst)
     else if (firstEpoch(from) === firstEpoch(last)) {
-      // The session was recovered, and the page may have received any of its pushes already, so skip them all.
+      // The session was restored from a backup. The client may have received any of its stored pushes already, so skip
+      // them all, and report a gap of unknown size (0).
       this.#addGap(last, 0)
       this.acknowledge(this.outlet!)
     } else {
@@ -127,7 +142,10 @@ export class Follower extends Attachment {
     this.#news.wake()
   }
 
-  /** Adds a gap if pushes are lost before the push `seq`. */
+  /**
+   * Advances the position to just before the push numbered `seq`. If that skips any pushes, queues a `gap` event that
+   * tells the application how many it has missed.
+   */
   #skipTo(seq: number): void {
     const missed = seq - 1 - this.#position!.seq
     if (missed > 0) this.#addGap({ ...this.#position, seq: seq - 1 }, missed)
@@ -139,7 +157,7 @@ export class Follower extends Attachment {
     this.#news.wake()
   }
 
-  protected restart(): void {} // `resume` detects from the position whether pushes were lost
+  protected restart(): void {} // nothing to reset: after the reconnect, `resume` detects any lost pushes
 
   protected ended(): void {
     this.#news.wake()

@@ -84,7 +84,7 @@ export type Fields<Kind extends ClientKind> = {
   [Name in keyof (typeof clientFrames)[Kind][1]]?: number | boolean | string | Uint8Array
 }
 
-/** Encodes a frame, without its length. */
+/** Encodes a frame as a protobuf ClientFrame message. The caller adds the length prefix. */
 export function encodeFrame<Kind extends ClientKind>(kind: Kind, fields: Fields<Kind>): Uint8Array {
   const [kindNumber, numbers] = clientFrames[kind]
   const parts: ArrayLike<number>[] = []
@@ -133,7 +133,10 @@ const node = (m = new Message(noBytes)) => ({ id: m.text(1), name: m.text(2), ho
 
 const streamEnd = (m: Message) => ({ reason: m.number(1), code: m.number(2), message: m.text(3), status: m.number(4) })
 
-/** The decoders, by their field numbers in ServerFrame. */
+/**
+ * A decoder for each kind of frame that a node sends, keyed by that kind's field number in the protobuf message
+ * ServerFrame.
+ */
 const serverFrames = {
   1: (m: Message) => ({ kind: 'hello' as const, self: node(m.messages(3)[0]), nodes: m.messages(4).map(n => node(n)) }),
   2: (m: Message) => ({

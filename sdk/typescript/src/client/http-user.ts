@@ -8,11 +8,15 @@ import { type Tokens, TokenUse } from './tokens.js'
 import type { PushEvent } from './values.js'
 
 /**
- * Sends the requests of one session handle over HTTP. Like an attachment, it renews tokens, delays requests until new
- * listeners are attached, and stops at a logout.
+ * Sends the requests of one session handle over HTTP. It renews the user's token when a node refuses it, holds requests
+ * back until new subscriptions to pushes and signals have connected, and aborts them at a logout.
  */
 export class HTTPUser {
-  /** `bearer` is an API token or a ticket. `access` is undefined for a back end's handle. */
+  /**
+   * `bearer` goes into the Authorization header: an API token or the session's ticket, or undefined if the user's
+   * credentials give access. `access` is what the handle's WebSocket channels use to identify themselves; a back end
+   * has none.
+   */
   constructor(
     private readonly shared: Shared,
     private readonly tokens: Tokens,
@@ -65,7 +69,10 @@ export class HTTPUser {
     }
   }
 
-  /** See Session.pushes. `started` is called when a node serves the stream. */
+  /**
+   * Yields the session's pushes after the position `after`, read as server-sent events, until the signal `given`
+   * aborts. `started` is called once a node has accepted the subscription.
+   */
   async *pushes(
     path: string,
     after: string | 0 | undefined,
@@ -103,8 +110,8 @@ export class HTTPUser {
   }
 
   /**
-   * Prepares one request. Returns its TokenUse, a signal that aborts when `given` aborts or the user logs out, and a
-   * function that releases both.
+   * Prepares one request. Returns an object that supplies the user's token, a signal that aborts when `given` aborts or
+   * the user logs out, and a function that releases both.
    */
   #begin(given: AbortSignal | undefined): { token: TokenUse; signal: AbortSignal; end(): void } {
     const { login } = this.shared,

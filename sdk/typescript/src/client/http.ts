@@ -13,7 +13,10 @@ export interface Answer {
 /** The callbacks that a stream of server-sent events needs from its session handle. */
 export interface StreamOwner {
   headers(): Promise<Headers>
-  /** Called with the response's headers once a node serves the stream and has sent a push position. */
+  /**
+   * Called with the response's headers once a node has accepted the subscription to pushes and has sent an event id,
+   * from which a reconnect can resume.
+   */
   started(headers: Headers): void
   /** Reports whether a retry with a new token may succeed after this error. */
   renews(error: unknown): boolean
@@ -21,10 +24,10 @@ export interface StreamOwner {
 
 /** Chooses the node for the first attempt of a request. Only a back end has a router. */
 export interface Router {
-  /** Returns the URL of a node, or undefined if any node will do. */
+  /** Returns the URL of the best node for a request to `path`, or undefined if any node will do. */
   choose(path: string): string | undefined
   learn(path: string, answer: Answer): void
-  /** Is called when an attempt at a URL has failed, timed out or was aborted. */
+  /** Stops routing requests to the URL `node`. Called when a request to it has failed, timed out or was aborted. */
   forget(node: string): void
 }
 
@@ -73,7 +76,10 @@ export class HTTPTransport {
     return beyond < 0 ? 0 : jittered(Math.min(20 * 1.5 ** beyond, 500))
   }
 
-  /** Yields the events of a session's stream, and reconnects as Session.pushes describes. */
+  /**
+   * Yields the pushes of the session at `path`, starting after the position `after`. After a temporary failure, it
+   * reconnects at the next node and continues where it stopped. It ends when the session is closed or `signal` aborts.
+   */
   async *pushes(
     path: string,
     owner: StreamOwner,
@@ -173,7 +179,7 @@ export class HTTPTransport {
             if (ended) return
             if (!this.#mayPass(error)) return end(reject, error)
             if (!lastError?.status || (error.status && error.code !== 'deadline_exceeded')) lastError = error
-            if (number < started) return // A later attempt has replaced this attempt.
+            if (number < started) return // a later attempt is under way, so schedule no retry
             this.avoid(node)
             clearTimeout(nextAttempt)
             nextAttempt = setTimeout(
@@ -214,10 +220,10 @@ async function readError(response: Response): Promise<BatonError> {
         retryAfterMs: code === 'overloaded' ? Number(response.headers.get('retry-after')) * 1000 || 0 : 0,
       })
   } catch {
-    /* The response is from a proxy. */
+    // The body is not JSON, as in a proxy's error page, so the error is made from the HTTP status below.
   }
-  // Traefik sends 500 for requests that reached no node. A retry is safe in any case, because each write has an
-  // idempotency key.
+  // Even status 500 is retried, because proxies such as Traefik send it for requests that reached no node. A retry is
+  // safe in any case, because each write has an idempotency key.
   const retryable = status === 429 || status >= 500
   return new BatonError(
     retryable ? 'unavailable' : 'bad_response',
@@ -234,18 +240,20 @@ function parseJSON(text: string): any {
   }
 }
 
-// Every error that is not a BatonError comes from the network.
+// Returns a BatonError unchanged. Any other error is a network failure, and becomes a retryable `unavailable` error.
 function toBatonError(error: unknown, url: string): BatonError {
   if (error instanceof BatonError) return error
   const { message } = ((error as Error)?.cause ?? error ?? {}) as Error
   return new BatonError('unavailable', `cannot reach ${url}: ${message}`, { retryable: true, cause: error })
 }
 
-// A node responds within three seconds, and then sends a heartbeat every four seconds. A stream that is silent for longer is dead.
+// The timeouts after which a stream of server-sent events counts as dead. A healthy node responds within three seconds,
+// and then sends a heartbeat every four seconds.
 const streamOpenTimeoutMs = 5000
 const streamSilenceMs = 10_000
 
-// Reads one stream of server-sent events (WHATWG HTML, section 9.2), and advances `position`.
+// Yields the pushes of one response with server-sent events (WHATWG HTML, section 9.2). Stores each event's id in
+// `position.after`, so that the caller can resume from there.
 async function* readPushes(
   sessionURL: string,
   headers: Headers,

@@ -17,13 +17,16 @@ export interface Answer {
  */
 export const answerMs = 5000
 
-/** The user of a client, from `connect` or `logIn` to `logOut`. Each handle belongs to one login. */
+/**
+ * One user's login on a client, which lasts from `connect` or `logIn` until `logOut`. Each session handle belongs to
+ * the login during which it was created.
+ */
 export class Login {
-  /** The state that all handles report once the login has ended. Undefined until then. */
+  /** The connection state that all session handles report once the login has ended. Undefined until then. */
   ended: { is: 'ended'; error: BatonError } | undefined
   /**
-   * An opaque name for the user, from the first node that accepted the user's token. Later attaches and requests send
-   * it, so that nodes refuse a token of another user.
+   * An opaque name for the user, from the first node that accepted the user's token. Later connections and requests
+   * send it, so that nodes refuse a token of another user.
    */
   identityTag: string | undefined
   readonly #watchers = new Set<() => unknown>()
@@ -43,8 +46,9 @@ export class Login {
   }
 
   /**
-   * Records the identity tag with which a node has accepted the client. Ends the login if the tag differs from the
-   * first one, which happens if two concurrent first requests carried the tokens of different users.
+   * Records `tag`, the opaque name for the user that a node returns when it accepts a token. Null and '' are ignored.
+   * Ends the login if the tag differs from the first one, which happens if two concurrent first requests carried the
+   * tokens of different users.
    */
   noteAdmission(tag: string | null): void {
     if (tag && tag !== (this.identityTag ??= tag)) this.endForOtherUser()
@@ -64,7 +68,8 @@ export class Login {
 
   /**
    * Calls the `credentials` function for the session `id`. Concurrent requests for the same id share one call. So do
-   * requests for different ids, if the function has no parameter and `needsOwn` is false.
+   * requests for different ids, if the function has no parameter and the caller does not demand a token for exactly
+   * this session with `needsOwn`.
    */
   ask(id: string, needsOwn: boolean): Promise<Answer> {
     const getToken = this.credentials as Exclude<Credentials, string | null>

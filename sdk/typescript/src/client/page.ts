@@ -11,8 +11,8 @@ import { after, type Limit, now } from './time.js'
 import type { PushEvent } from './values.js'
 
 /**
- * How long requests go over HTTP after an attachment was refused because of a limit on clients. Then the page tries to
- * attach again.
+ * How long requests fall back to HTTP after a node has refused a WebSocket channel because there are too many clients.
+ * Then the WebSocket is tried again.
  */
 const noPlaceMs = 10_000
 /** How long the page stays attached to the session after its last request or signal. */
@@ -29,22 +29,23 @@ export interface Membership {
 }
 
 export interface PageOwner {
-  /** Is called when `state` or `membership` may have changed. */
+  /** Called when the session handle's connection state, or its membership in the session, may have changed. */
   changed(state: State): void
   /** Called when a node has refused a signal or a presence value that the page sent. */
   refused(error: unknown): void
 }
 
 /**
- * The purpose of a Caller. A `guest` sends calls, and makes the page a member of the session. A `reader` only sends
- * queries.
+ * The two kinds of connections that carry requests to a session. A `guest` sends calls, and makes the page a member of
+ * the session. A `reader` only sends queries.
  */
 type Role = 'guest' | 'reader'
 
 /**
- * Holds a page's listeners, presence and membership for one session, and starts and ends the attachments that they
- * need. An attachment starts at once, but ends only in a later turn of the event loop, so leaving and immediately
- * rejoining has no effect. Each loop over `pushes` has its own attachment.
+ * The WebSocket side of one session handle. It holds the handle's listeners, presence and membership, and starts and
+ * ends the attachments (logical connections to the session) that they need. An attachment starts at once, but ends only
+ * in a later turn of the event loop, so the session does not notice if the page leaves and immediately rejoins. Each
+ * loop over `pushes` has its own attachment.
  */
 export class Page {
   readonly #login: Login
@@ -56,12 +57,12 @@ export class Page {
   /** What keeps the page a member of the session: one entry for each active `join`, stream and call. */
   readonly #reasons = new Set<object>()
   #joins = 0
-  /** The streams that were just created, and have not been passed to a Caller yet. */
+  /** The streams that the application has just created, and whose opening request is not queued yet. */
   readonly #newStreams = new Set<StreamLink>()
   #detaches = 0
   readonly #usedUntil = { guest: 0, reader: 0 }
 
-  /** All attachments that have not ended, including those that are leaving the session. */
+  /** All of this handle's connections to the session that have not ended, including those that are closing. */
   readonly #attachments = new Set<Attachment>()
   readonly #followers = new Set<Follower>()
   readonly #callers: { guest?: Caller; reader?: Caller } = {}
@@ -69,8 +70,9 @@ export class Page {
   #receiver: SignalReceiver | undefined
   #queryFollower: QueryFollower | undefined
   /**
-   * The earliest time at which each kind of attachment may start again after a failure. Infinity after access was
-   * denied, until an event such as a `join` allows a retry.
+   * The earliest time at which the connection for calls (`guest`) and the one for incoming signals (`receiver`) may
+   * start again after a failure. 0 means at once. Infinity means that access was denied, and lasts until an event such
+   * as a `join` allows a retry.
    */
   readonly #retryAt = { guest: 0, receiver: 0 }
   readonly #noPlaceAt = { guest: -Infinity, reader: -Infinity }
@@ -92,11 +94,12 @@ export class Page {
   }
 
   /**
-   * Sends a request over the WebSocket. Resolves to undefined if a limit on clients keeps the page from attaching. The
-   * request has then had no effect.
+   * Sends a request over the WebSocket. Resolves to undefined if the node refuses the connection because there are too
+   * many clients. The request has then not run, and can be sent over HTTP instead.
    */
   async request(request: Request): Promise<Response | undefined> {
-    // A query uses the same attachment as earlier calls, so that it runs after them.
+    // A query uses the connection for calls (`guest`) while that is in use, so that it runs after earlier calls.
+    // Otherwise it uses the read-only connection (`reader`).
     const role = request.writes || (this.#callers.guest && this.#wantsGuest) ? 'guest' : 'reader'
     if (!this.#callers[role] && now() - this.#noPlaceAt[role] < noPlaceMs) return undefined
     const caller = this.#caller(role),
@@ -106,7 +109,8 @@ export class Page {
       return await caller.request(request)
     } catch (error) {
       if (caller.state.is !== 'ended' || caller.state.error !== error) throw error
-      // A user who may not call may still have the permission to query.
+      // The connection for calls was denied, but the user may still be allowed to query. Retry the query on a read-only
+      // connection.
       if (role === 'guest' && !request.writes && hasCode(error, 'permission_denied')) return this.request(request)
       if (!hasCode(error, ...noPlaceCodes)) throw error
       this.#noPlaceAt[role] = now()
@@ -121,8 +125,8 @@ export class Page {
 
   /**
    * Sends the call that opens a stream, in a later turn of the event loop, so that a stream that is closed at once
-   * sends nothing. The stream fails if a limit on clients keeps the page from attaching, because streams cannot fall
-   * back to HTTP.
+   * sends nothing. The stream fails if the node refuses the connection for having too many clients, because streams
+   * cannot fall back to HTTP.
    */
   openStream(stream: StreamLink, request: Request): void {
     let guest: Caller | undefined
@@ -155,7 +159,10 @@ export class Page {
     this.#reconcileIn(0)
   }
 
-  /** Makes the page a member until the resulting function is called, or the signal aborts; see Session.join. */
+  /**
+   * Makes the page a member of the session until the returned function is called, or `limit.signal` aborts. If `waits`
+   * is true, the promise resolves only once the session has accepted the page.
+   */
   async join(limit: Limit, waits: boolean): Promise<() => Promise<void>> {
     const reason = {}
     const release = () => {
@@ -210,7 +217,7 @@ export class Page {
     await this.#callers.guest?.settled()
   }
 
-  /** Sends a signal or, with an empty name, a presence. */
+  /** Sends the signal `name` to the session. If `name` is '', `payload` is this tab's new presence value instead. */
   sendSignal(name: string, payload: Uint8Array): void {
     this.#sender.send(name, payload)
     if (name) this.#usedUntil.guest = now() + idleMs
@@ -238,8 +245,8 @@ export class Page {
   }
 
   /**
-   * Yields the session's pushes, and calls `started` once attached. If a limit on clients keeps the page from
-   * attaching, returns the position from which the caller must continue over HTTP.
+   * Yields the session's pushes, and calls `started` once connected. If the node refuses the connection because there
+   * are too many clients, returns the position from which the caller must continue over HTTP.
    */
   async *pushes(
     after: string | 0 | undefined,
@@ -266,7 +273,7 @@ export class Page {
     }
   }
 
-  /** Yields each new outcome of a query; see Session.follow. */
+  /** Yields a query's reply or error, and then each different one as the session changes, until `signal` aborts. */
   async *follow({ method, payload }: Request, signal: AbortSignal | undefined): AsyncGenerator<FollowedReply, void> {
     if (!this.#queryFollower) this.#add((this.#queryFollower = new QueryFollower(this.access)))
     yield* this.#queryFollower.follow(method, payload, signal, () => this.#reconcileIn(0))
@@ -276,7 +283,10 @@ export class Page {
     return this.#reasons.size > 0 || now() < this.#usedUntil.guest
   }
 
-  /** Lets the attachments that were refused try again at once. */
+  /**
+   * Forgets that the session has refused this client, and at once retries the connections for calls and signals that
+   * are still needed.
+   */
   #revive(): void {
     this.#retryAt.receiver = 0
     this.#retryAt.guest = 0
@@ -308,7 +318,8 @@ export class Page {
   }
 
   /**
-   * Ends the attachments that the page no longer needs, starts the missing ones, and sets the timer for its next run.
+   * Closes the connections to the session that are no longer needed, and opens those that are missing. Schedules itself
+   * again for the next idle timeout or retry.
    */
   #reconcile(): void {
     this.#stopTimer()
@@ -372,8 +383,8 @@ export class Page {
   }
 
   /**
-   * Called when an attachment has connected. A node has accepted the user, so attachments that were refused earlier may
-   * try again.
+   * Called when one of the handle's connections to the session is established. A node has thus accepted the user, so
+   * the connections that were refused earlier may try again.
    */
   #onLive(attachment: Attachment): void {
     if (attachment === this.#callers.guest) {
@@ -405,7 +416,8 @@ export class Page {
       this.#refuseGuest(error, retryAt)
     }
     if (isRevoked) {
-      // End the other attachments too. One that is reconnecting would otherwise regain access with a new token.
+      // The user's access was revoked, so end the handle's other connections to the session too. One that is
+      // reconnecting would otherwise regain access with a new token.
       for (const other of this.#attachments) other.end(error)
       this.#retryAt.guest = this.#retryAt.receiver = Infinity
       this.#refusal = { error, at: now() }
@@ -420,7 +432,10 @@ export class Page {
     if (hadUnsent && error && !this.#login.ended) this.owner.refused(error)
   }
 
-  /** Fails all pending requests and streams at once. Resolves when all attachments have left the session. */
+  /**
+   * Called at a logout. Fails all pending requests and streams at once, and resolves when all connections to the
+   * session have closed.
+   */
   readonly #logOut = async (): Promise<void> => {
     const { error } = this.#login.ended!
     this.#stopTimer()
@@ -435,8 +450,9 @@ export class Page {
   }
 
   /**
-   * Reports the page's state to the handle. That is the state of the first attachment, in order of importance, that has
-   * ever connected, or else of the first one that exists. Without attachments it is `end`, if given.
+   * Updates the session handle's `state`. A handle may have several connections to its session, which are listed below
+   * by importance. The state is that of the first one that has ever been established, or else of the first one. If none
+   * is left, the state is `end`, the final state of the connection that has just failed, if given.
    */
   #report(end?: State): void {
     const { guest, reader } = this.#callers

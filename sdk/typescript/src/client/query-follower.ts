@@ -11,7 +11,9 @@ interface Query {
   id: number
   method: string
   payload: Uint8Array
-  /** The channel on which the query's Follow frame was last sent. */
+  /**
+   * The channel on which the client has last subscribed to this query. On any other channel it must subscribe again.
+   */
   channel?: Channel
   /** The newest reply. It overwrites the previous one, even if the application has not read that yet. */
   latest?: FollowedReply
@@ -19,8 +21,8 @@ interface Query {
 }
 
 /**
- * The attachment for all queries that a handle follows with `Session.follow`. It receives no pushes, and does not make
- * the page a member.
+ * The connection to a session that carries all queries to which a handle has subscribed with `Session.follow`. It
+ * receives no pushes, and does not make the page a member.
  */
 export class QueryFollower extends Attachment {
   readonly #queries = new Map<number, Query>()
@@ -35,8 +37,8 @@ export class QueryFollower extends Attachment {
   }
 
   /**
-   * Yields each new outcome of a query, until the signal aborts. It throws the error that has ended the query or the
-   * attachment. `left` is called when the query is followed no longer.
+   * Subscribes to a query, and yields each new reply or handler error until `signal` aborts. Throws if the node ends
+   * the subscription, or if the session or the access to it ends. `left` is called when the subscription has ended.
    */
   async *follow(
     method: string,
@@ -77,8 +79,8 @@ export class QueryFollower extends Attachment {
     return { guest: true, listen: true }
   }
 
-  // Registers each query once on each channel. The owner keeps a query until the channel ends, even through an aborted
-  // move.
+  // Subscribes to each query that is not yet registered on the current channel. Once is enough: the node keeps a
+  // subscription until the channel ends, even if it has paused the session meanwhile.
   protected served(): void {
     const channel = this.unfrozen
     if (!channel) return

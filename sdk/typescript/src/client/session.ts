@@ -39,7 +39,10 @@ import {
 } from './values.js'
 
 export interface RequestOptions {
-  /** The time limit, with all retries. The default is the client's. */
+  /**
+   * The time limit of the request, including all retries. The default is the `timeoutMs` with which the client was
+   * created.
+   */
   timeoutMs?: number
   signal?: AbortSignal
   /** The caller's span, as the header of W3C Trace Context. The spans of the request become its children. */
@@ -48,11 +51,11 @@ export interface RequestOptions {
 
 export interface WriteOptions extends RequestOptions {
   /**
-   * Requests with the same key take effect once within ten minutes, also across reloads and processes. They go over
-   * HTTP. The client's own retries need no key.
+   * Requests with the same key take effect once within ten minutes, also across reloads and processes. A request with a
+   * key is sent over HTTP instead of the WebSocket. The client's own retries need no key.
    */
   idempotencyKey?: string
-  /** Opens the session first if it does not exist, as a handle with `open` does. */
+  /** If true, the request first creates the session if it does not exist. */
   open?: boolean
 }
 
@@ -70,32 +73,44 @@ export interface JoinOptions extends RequestOptions {
 export interface FollowOptions {
   /** Aborting this signal ends the loop over `follow` without an error. */
   signal?: AbortSignal
-  /** Is called when the query's handler has failed. The loop goes on, and yields the next reply. The default is `console.warn`. */
+  /**
+   * Is called when the query's handler has failed. The loop over `follow` goes on, and yields the next reply. The
+   * default is `console.warn`.
+   */
   onError?(error: BatonError): void
 }
 
-/** The options of `create` with a session type. Only a back end may then set `shared`, `identity` and `secret`. */
+/**
+ * The options of `client.create`. In the form `create(type, options)`, only a back end may set `shared`, `identity` and
+ * `secret`.
+ */
 export interface CreateOptions extends RequestOptions {
-  /** Gives access to every user who has the ticket, not only to the user to whom the session belongs. */
+  /**
+   * Gives access to every user who has the session's ticket (its access secret), not only to the user to whom the
+   * session belongs.
+   */
   shared?: boolean
   /** The user to whom the session belongs. Only for back ends. */
   identity?: string
   /**
-   * The secret of the session's ticket: 32 bytes in base64. The default is random. Repeating `create` with the same id
-   * and secret returns the session again.
+   * The secret that gives access to the new session, and that becomes part of `session.ticket`: 32 bytes in base64. The
+   * default is random. Repeating `create` with the same id and secret returns the session again.
    */
   secret?: string
 }
 
-/** The options of `create` without a type. */
+/** The options of `client.create(options)`, the form that takes no session type as its first argument. */
 export interface TicketOptions extends CreateOptions {
-  /** The id of the new session. The default is a generated id without a type. */
+  /** The id of the new session. The default is a random id without a `TYPE:` prefix. */
   id?: string
-  /** How long a session without a type lives after its last use: 90 days at most, or 'never'. The default is an hour. */
+  /**
+   * How long the session lives after its last use: 90 days at most, or 'never' to keep it forever. The default is an
+   * hour. This applies only if no session type from `defineSession` sets the lifetime.
+   */
   ttlSeconds?: number | 'never'
 }
 
-/** What the handles of one client share. */
+/** The connections, settings and login that all session handles of one client share. */
 export interface Shared {
   http: HTTPTransport
   connection: Connection
@@ -130,9 +145,15 @@ const methodBytesMax = 256,
   payloadBytesMax = 1008 << 10
 const ttlNeverUs = 7884e12
 
-/** A handle of one session. Its requests fail with a BatonError, or with the reason of their AbortSignal. */
+/**
+ * A handle through which a client calls, queries and listens to one session. Its requests fail with a BatonError, or
+ * with the reason of their AbortSignal.
+ */
 export class Session<T extends AnyType = AnyType> {
-  /** Is called when a node has refused a signal or a presence, such as with `unknown_method`. The default is `console.warn`. */
+  /**
+   * Is called when a node has refused a value from `sendSignal` or `setPresence`, such as with `unknown_method`. The
+   * default is `console.warn`.
+   */
   onerror: ((error: BatonError) => void) | null = null
   readonly #shared: Shared
   readonly #tokens: Tokens
@@ -145,8 +166,8 @@ export class Session<T extends AnyType = AnyType> {
   #state: State = { is: 'idle' }
 
   /**
-   * Without an API token or a ticket in `access`, the handle authenticates with the client's credentials, if there are
-   * any.
+   * The handle authenticates with `access.token`, a back end's API token, or with `access.ticket`, the session's access
+   * secret. With neither, it uses the user's credentials, if the client has any.
    */
   constructor(shared: Shared, id: string, access: { token?: string; ticket?: string; open?: boolean }) {
     pathSegment(id)
@@ -160,7 +181,10 @@ export class Session<T extends AnyType = AnyType> {
       this.#page = this.#newPage(this.#newAccess({ id, open: access.open }))
   }
 
-  /** Creates a session of a type. The node derives the id from the request's idempotency key, which only this call knows. */
+  /**
+   * Implements `client.create(type)`. The node derives the session's id from the request's random idempotency key, so a
+   * retry gets the same session, and nobody else can predict the id.
+   */
   static async createOfType<T extends AnyType>(
     shared: Shared,
     token: string | undefined,
@@ -183,8 +207,8 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Creates a session that has a ticket. The default id is derived from a random nonce, so other users cannot predict
-   * it.
+   * Implements `client.create(options)`: creates a session, and returns a handle that holds the session's ticket (its
+   * access secret). The default id is derived from a random nonce, so other users cannot predict it.
    */
   static async createWithTicket<T extends AnyType>(
     shared: Shared,
@@ -193,7 +217,8 @@ export class Session<T extends AnyType = AnyType> {
   ): Promise<Session<T>> {
     refuseEmpty(options, 'id')
     const nonce = randomBytes(16)
-    // Browsers provide crypto.subtle only to pages with a secure origin.
+    // The default id is a hash of the nonce. On an insecure origin, where browsers lack crypto.subtle, it is the nonce
+    // itself.
     const id = options.id ?? toHex(crypto.subtle ? (await sha256('id', nonce)).subarray(0, 16) : nonce)
     const session = new shared.Handle<T>(shared, id, { token })
     await session.#open(options, nonce)
@@ -212,7 +237,10 @@ export class Session<T extends AnyType = AnyType> {
     return decodeReply((await Session.#ofCluster(shared, token).#send(route, options)).body)
   }
 
-  /** Runs an operation of `Keys` on a handle, and returns its reply. */
+  /**
+   * Sends a request of the built-in key-value store to `session`, and returns the reply. It gives the class Keys access
+   * to the private `#run`.
+   */
   static async run<T extends AnyType>(session: Session<T>, operation: Operation, options: WriteOptions): Promise<any> {
     return (await session.#run(operation, options)).value
   }
@@ -230,7 +258,7 @@ export class Session<T extends AnyType = AnyType> {
     return { reply: decodeReply(answer.body), node: answer.node }
   }
 
-  /** Returns a handle with an empty id, for HTTP requests that concern no single session. */
+  /** Returns a handle whose session id is '', for HTTP requests that concern no single session. */
   static #ofCluster(shared: Shared, token: string | undefined): Session {
     const cluster = new Session(shared, '-', { token })
     cluster.#id = ''
@@ -245,13 +273,16 @@ export class Session<T extends AnyType = AnyType> {
     return this.#id
   }
   /**
-   * The ticket from `create` or `resume`, which gives its holder access to the session. `narrow` derives a ticket with
-   * fewer permissions.
+   * A secret string that gives its holder access to the session, through `client.resume`. Undefined unless the handle
+   * got one from `create` or `resume`. `narrow` derives a ticket with fewer permissions.
    */
   get ticket(): string | undefined {
     return this.#ticket
   }
-  /** How a page is connected to the session. With an API token it is always idle. */
+  /**
+   * The state of this handle's WebSocket connection to the session. A back end's handle uses only HTTP, so its state is
+   * always `idle`.
+   */
   get state(): State {
     return this.#shared.login.ended ?? this.#state
   }
@@ -278,9 +309,9 @@ export class Session<T extends AnyType = AnyType> {
    * been left, so several parts of a page can share a handle. Leaving waits for the outcome of all earlier requests,
    * and never fails.
    *
-   * `join` needs a ticket or credentials with the permission `call`. It fails with the AppError of the type's `onJoin`,
-   * and with `too_many` if 64 tabs are attached. If the handle's listeners for signals and presence were refused
-   * earlier, `join` also makes them try again.
+   * `join` needs the permission `call`, from the user's credentials or the session's `ticket`. It fails with the
+   * AppError of the type's `onJoin`, and with `too_many` if 64 tabs are attached. If the handle's listeners for signals
+   * and presence were refused earlier, `join` also makes them try again.
    */
   async join({ wait = true, ...options }: JoinOptions = {}): Promise<() => Promise<void>> {
     return this.#needPage().join(this.#limit(options), wait)
@@ -309,7 +340,10 @@ export class Session<T extends AnyType = AnyType> {
     return (await this.#run(handlerOperation(true, method, input), options)).value
   }
 
-  /** Runs a read-only handler, which sees all acknowledged calls. */
+  /**
+   * Runs a read-only handler, and resolves to its reply. The handler sees the effects of all calls that have succeeded
+   * before.
+   */
   async query<Name extends keyof Queries<T> & string>(
     method: Name,
     ...args: Arguments<Queries<T>[Name], RequestOptions>
@@ -334,8 +368,8 @@ export class Session<T extends AnyType = AnyType> {
    * to an older reply. A slow loop skips replies, and gets the latest. The page does not become a member.
    *
    * The loop throws a BatonError when the session or the access ends. It throws `unknown_method` or `not_read_only` if
-   * `method` is not a query, and `too_many` if the handle follows 64 queries already. The handle needs a ticket or
-   * credentials.
+   * `method` is not a query, and `too_many` if the handle follows 64 queries already. Only a user's handle that has
+   * credentials or the session's `ticket` can follow a query; a back end's cannot.
    */
   async *follow<Name extends keyof Queries<T> & string>(
     method: Name,
@@ -378,9 +412,10 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Opens a stream, whose hook `open` gets the argument as JSON. The stream can be used at once, and makes the page a
-   * member. `timeoutMs` limits only the opening, while `signal` cancels the stream at any time. It throws a TypeError
-   * for an argument that is not JSON, and for a handle without a ticket or credentials. The stream reports all other errors.
+   * Opens a two-way stream of messages to the session. The stream's `open` hook in the app gets the argument as JSON.
+   * The stream can be used at once, and makes the page a member. `timeoutMs` limits only the opening, while `signal`
+   * cancels the stream at any time. It throws a TypeError for an argument that is not JSON, and for a back end's handle
+   * or one that has neither user credentials nor the session's `ticket`. The stream reports all other errors.
    */
   stream<Name extends keyof Streams<T> & string>(
     name: Name,
@@ -401,15 +436,18 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Sends a signal of up to 4 KiB to its handler or, if it is relayed, to the other clients. A signal is not durable:
-   * it arrives once or never, and under load a newer signal of this name replaces it. The page becomes a member, as
-   * with a call. The method throws only for invalid arguments: a node's refusal goes to `onerror`.
+   * Sends a signal of up to 4 KiB to its handler or, if the signal is declared with `relay()`, to the other clients. A
+   * signal is not durable: it arrives once or never, and under load a newer signal of this name replaces it. The page
+   * becomes a member, as with a call. The method throws only for invalid arguments: a node's refusal goes to `onerror`.
    */
   sendSignal<Name extends keyof Signals<T> & string>(name: Name, value?: Signals<T>[Name]): void {
     this.#needPage().sendSignal(pathSegment(name), encodeJSON(value))
   }
 
-  /** Calls `listener` with each signal of a name, until the returned function is called. `from` is undefined if a handler has sent it. */
+  /**
+   * Calls `listener` with each signal of a name, until the returned function is called. The listener's argument `from`
+   * is the client that sent the signal, or undefined if a handler sent it.
+   */
   onSignal<Name extends keyof Signals<T> & string>(
     name: Name,
     listener: (value: Signals<T>[Name], from?: Sender) => void,
@@ -419,8 +457,8 @@ export class Session<T extends AnyType = AnyType> {
 
   /**
    * Shows a value of up to 4 KiB to the other clients while the page is a member. Pass undefined to remove the value.
-   * Setting a presence does not join the session. The page sends the value again after each reconnect. Errors are
-   * reported as for `sendSignal`.
+   * Setting a presence does not join the session. The page sends the value again after each reconnect. An invalid value
+   * throws, and a node's refusal goes to `onerror`.
    */
   setPresence(value: PresenceOf<T> | undefined): void {
     if (value === undefined) this.#page?.clearPresence()
@@ -428,8 +466,8 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Calls `listener` with the presence of all other tabs, once it is known and after each change, until the returned
-   * function is called.
+   * Calls `listener` with the values that all other tabs have passed to `setPresence`: once they are known, and after
+   * each change. Returns a function that removes the listener.
    */
   onPresence(listener: (others: readonly Presence<PresenceOf<T>>[]) => void): () => void {
     return this.onSignal('' as any, listener as any)
@@ -441,7 +479,8 @@ export class Session<T extends AnyType = AnyType> {
     if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 0))
       throw new TypeError("ttlSeconds is a whole number, or 'never'")
     if (this.#token || secret || identity) {
-      // only HTTP has these options
+      // Create the session over HTTP, because the WebSocket path supports neither API tokens nor the options `secret`
+      // and `identity`.
       const body = encodeOpen(options)
       const { ticket } = decodeReply((await this.#send({ verb: 'PUT', path: '', body }, options, randomKey())).body)
       if (ticket) return this.#useTicket(ticket)
@@ -493,7 +532,8 @@ export class Session<T extends AnyType = AnyType> {
     return { ...ticket, tab: randomBytes(16), connection, starts, tokens: this.#tokens }
   }
 
-  // The callbacks run in microtasks, so that the client goes on if one throws.
+  // Creates the Page, which manages this handle's WebSocket channels. The application's watchers and `onerror` are
+  // called in microtasks, so that an exception in them cannot disrupt the client.
   #newPage(access: Access): Page {
     return new Page(access, {
       changed: pageState => {

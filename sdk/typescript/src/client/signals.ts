@@ -22,26 +22,26 @@ export interface Presence<Value = any> extends Sender {
 }
 
 /**
- * A callback for signals and presence. If `name` is empty, the presence has changed, and `value` lists that of all
- * other tabs.
+ * A callback that gets each signal's name, value and sender. For a change of presence, `name` is '', and `value` lists
+ * the presence values of all other tabs.
  */
 export type Listener = (name: string, value: any, from?: Sender) => void
 
 /**
- * An attachment that receives signals and presence. It has its own channel, so that signals never queue behind replies
- * or pushes.
+ * A connection to a session that receives signals and presence. It has its own channel, so that signals never queue
+ * behind replies or pushes.
  */
 export class SignalReceiver extends Attachment {
   readonly #others = new Map<string, Presence>()
   /**
-   * Releases the calls that wait for this receiver to start. Called when the first Signals frame arrives, or the
-   * receiver ends.
+   * Releases the calls that are held back until this receiver is connected, so that it misses none of their signals.
+   * Called when the first Signals frame arrives, or the receiver ends.
    */
   readonly #started: () => void
 
   /**
-   * `knownEpoch` returns the epoch that the handle's attachment for calls has seen. Signals from an older epoch are
-   * dropped.
+   * `knownEpoch` returns the session's latest epoch that the handle's calls have seen. The epoch rises whenever another
+   * node takes over the session, so signals with a lower one are stale, and are dropped.
    */
   constructor(
     access: Access,
@@ -95,15 +95,15 @@ export class SignalReceiver extends Attachment {
 }
 
 /**
- * At most `perPeriod` signals are sent in `periodMs`. Above that rate, or while no owner is reachable, only the newest
- * signal of each name is kept for later.
+ * At most `perPeriod` signals are sent in `periodMs`. Above that rate, or while the session's node is unreachable, only
+ * the newest signal of each name is kept for later.
  */
 const periodMs = 20,
   perPeriod = 16
 
 /**
- * Sends each signal at most once, over the attachment that makes the page a member. A presence value is sent as a
- * signal with an empty name.
+ * Sends a client's signals to its session, each at most once and at a limited rate. A presence value is sent as a
+ * signal with the name ''.
  */
 export class SignalSender {
   readonly #unsent = new Map<string, Uint8Array>()
@@ -112,7 +112,8 @@ export class SignalSender {
   #isTiming = false
 
   /**
-   * `member` returns the attachment that makes the page a member, if any. Nothing is sent while `isHeld` returns true.
+   * `member` returns the connection over which signals are sent, or undefined if the client has not joined the session.
+   * Signals stay queued while `isHeld` returns true.
    */
   constructor(
     private readonly member: () => Attachment | undefined,

@@ -6,7 +6,7 @@ import { after, now } from './time.js'
 const data = 0,
   end = 1,
   credit = 2,
-  ping = 3 // the kinds of records
+  ping = 3 // the kinds of records, the units into which a WebSocket message is divided
 const recordDataMax = 16_000
 const sendWindow = 64 << 10,
   receiveWindow = 256 << 10
@@ -122,7 +122,10 @@ export class Socket {
     return this.#stopChecks !== undefined
   }
 
-  /** Opens a channel with its first frame. */
+  /**
+   * Opens a channel on this WebSocket, and sends its first frame, made of `kind` and `fields`. `user` gets the frames
+   * that arrive on the channel.
+   */
   open<Kind extends ClientKind>(user: ChannelUser, kind: Kind, fields: Fields<Kind>): Channel {
     const channel = new Channel(this, ++this.#lastId, user)
     this.channels.set(channel.id, channel)
@@ -130,7 +133,10 @@ export class Socket {
     return channel
   }
 
-  /** Queues a record for the channel `id`. A microtask sends all queued records as one WebSocket message. */
+  /**
+   * Queues a record for the channel `id`: data, flow-control credit, the channel's end or a ping, depending on `kind`.
+   * A microtask sends all queued records as one WebSocket message.
+   */
   write(kind: number, id: number, payload: ArrayLike<number> = noBytes): void {
     if (this.#batch.length === 0) queueMicrotask(() => this.#flush())
     this.#batch.push([...uint32(5 + payload.length), kind, ...uint32(id)], payload)
@@ -160,12 +166,13 @@ export class Socket {
     for (const record of this.#records.add(message)) {
       if (record[0] !== ping) this.channels.get(readUint32(record, 1))?.receive(record[0]!, record.subarray(5))
       else if (record[5]) this.#pongsWithoutLeader = 0
-      else if (++this.#pongsWithoutLeader > 1) this.owner.cutOff(this) // a single one may be due to an election
+      else if (++this.#pongsWithoutLeader > 1) this.owner.cutOff(this) // one pong without a Raft leader may be just an election
     }
   }
 
-  // Pings a silent node, and closes the socket if the ping times out. A ping times out at the second check at the
-  // earliest, because after the page was suspended, a timer may run before the received messages are read.
+  // Pings a silent node, and closes the socket if the ping times out. This method runs on a timer, and never gives up
+  // on its first run after a ping: when a suspended page wakes up, the timer may fire before a reply that has already
+  // arrived is read.
   #check(): void {
     this.#stopChecks = after(checkEveryMs, () => this.#check())
     const time = now(),

@@ -1,13 +1,13 @@
 /**
- * Tracks the listeners for pushes and signals that have started but are not attached yet. Later requests to the same
- * session wait for these listeners, so that the listeners miss nothing that the requests send (invariant P5).
+ * Tracks the listeners for pushes and signals that have started but are not connected yet. Later requests to the same
+ * session wait for these listeners, so that the listeners miss no push or signal that the requests cause.
  */
 export class Starts {
   readonly #pending = new Map<string, Promise<void>>()
 
   /**
-   * Adds a starting listener of the session `id`. Call the returned function when the listener is attached, or has
-   * ended.
+   * Records that a listener for pushes or signals is connecting to the session `id`, which holds back new requests to
+   * that session. Call the returned function when the listener has connected or given up.
    */
   add(id: string): () => void {
     let started!: () => void
@@ -24,8 +24,8 @@ export class Starts {
   }
 
   /**
-   * Returns a promise that resolves when the starting listeners of the session `id` are attached, or undefined if there
-   * are none.
+   * Returns a promise that resolves when all listeners for pushes or signals that are now connecting to the session
+   * `id` have connected or given up. Returns undefined if none is connecting.
    */
   of(id: string): Promise<void> | undefined {
     return this.#pending.get(id)

@@ -41,8 +41,8 @@ export const detachedEnd = (): StreamEnd => ({
 const closedError = () => new BatonError('cancelled', 'the page has closed the stream')
 
 /**
- * The client's protocol state for one stream. It resumes the stream after each reconnect or move, until the session has
- * released the stream.
+ * The client's protocol state for one stream. It resumes the stream after each reconnect, also to another node, until
+ * the session has confirmed that the stream is closed.
  */
 export class StreamLink {
   id: string | undefined
@@ -57,7 +57,7 @@ export class StreamLink {
   #messageCount = 0
   #hasInputEnded = false
   /**
-   * The close code and text to send to the session. Once this is set, the page leaves the stream as soon as all its
+   * The close code and text to send to the session. Once this is set, the page closes the stream as soon as all its
    * messages are acknowledged.
    */
   #farewell: { status?: number; text?: string } | undefined
@@ -70,7 +70,10 @@ export class StreamLink {
     this.#resolveOpened = resolve
     this.#rejectOpened = reject
   })
-  /** Resolves when the stream needs its attachment no longer. */
+  /**
+   * Resolves when the stream no longer needs the connection to its session: the session has confirmed the close, or the
+   * client has given up.
+   */
   readonly released = new Promise<void>(resolve => {
     this.#resolveReleased = resolve
   })
@@ -79,31 +82,34 @@ export class StreamLink {
     private readonly login: Login,
     private readonly signal?: AbortSignal,
   ) {
-    this.opened.catch(() => {}) // the reader gets the same error
+    this.opened.catch(() => {}) // avoids an unhandled rejection; reading the stream reports the same error
     signal?.addEventListener('abort', this.#onAbort)
     globalThis.addEventListener?.('pagehide', this.#onPageHide)
   }
 
-  /** Whether the stream waits for the owner to acknowledge a message or the close. */
+  /** Whether the stream waits for the session's node to acknowledge a message or the close. */
   get isWaiting(): boolean {
     return !this.input.isEmpty || this.#isLeaving
   }
 
   /**
-   * A signal that aborts if the page leaves the stream before the opening call is sent. That call is then never sent.
+   * A signal that aborts if the page closes the stream before the opening call is sent. That call is then never sent.
    */
   get withdrawn(): AbortSignal {
     return this.#withdrawal.signal
   }
 
-  /** Is called when the call that opens the stream is sent. From then on, the page needs the stream's id to leave it. */
+  /**
+   * Records that the request to open the stream was sent. From then on, the stream cannot just be dropped locally: to
+   * close it, the client must wait for the stream's id and tell the session.
+   */
   markOpenSent(): void {
     this.#isOpenSent = true
   }
 
   /**
    * Starts the stream once `id`, the reply of the opening call, resolves. `getChannel` returns the channel to the
-   * owner, or undefined while no owner serves the session.
+   * session's node, or undefined while there is none.
    */
   open(id: Promise<string | undefined>, getChannel: () => Channel | undefined): void {
     this.#getChannel = getChannel
@@ -117,7 +123,10 @@ export class StreamLink {
     )
   }
 
-  /** Asks the owner for the stream's output, and sends all unacknowledged messages again. */
+  /**
+   * Starts or resumes the stream on the current channel: asks the node for the messages that the client has not
+   * received, and sends all of the client's unacknowledged messages again.
+   */
   follow(): void {
     this.#transmit()
     this.input.resend()
@@ -150,7 +159,7 @@ export class StreamLink {
   }
 
   endInput(): void {
-    this.send(inputEnd, noBytes).catch(() => {}) // the stream or its input has ended already
+    this.send(inputEnd, noBytes).catch(() => {}) // fails only if sending has already ended, which is harmless
   }
 
   /** Resolves to the next message, or to undefined after the last. It throws after an abort and after a logout. */
@@ -172,7 +181,10 @@ export class StreamLink {
     if (this.#output.hasDiscarded) throw closedError()
   }
 
-  /** Leaves the stream after the queued messages, and resolves to whether they are all known to have taken effect. */
+  /**
+   * Closes the stream once the queued messages are delivered, with an optional WebSocket close code and reason.
+   * Resolves to true if the session has confirmed that it handled all of the client's messages.
+   */
   async close(status?: number, text?: string): Promise<boolean> {
     this.#farewell ??= { status, text }
     this.#output.discard()
@@ -234,8 +246,8 @@ export class StreamLink {
   }
 
   /**
-   * Sends a StreamInput frame with the flow-control state and an optional message. Does nothing while no owner serves
-   * the session; `follow` sends both later.
+   * Sends a StreamInput frame with the flow-control state and an optional message. Does nothing while disconnected;
+   * `follow` sends both after the reconnect.
    */
   #transmit(message?: Fields<'streamInput'>): void {
     if (!this.id) return
@@ -249,8 +261,8 @@ export class StreamLink {
 
   readonly #onAbort = () => this.cancel({ error: this.signal!.reason })
 
-  // The application learns of the end in a later task, which runs only if the page returns from the back/forward cache.
-  // Otherwise it might open another stream while the page unloads.
+  // Closes the stream when the user navigates away. The application is told from a timer, which fires only if the page
+  // returns from the back/forward cache. If it were told at once, it might open another stream while the page unloads.
   readonly #onPageHide = () => {
     this.#farewell ??= { status: goingAway }
     this.#leave()

@@ -25,7 +25,7 @@ const costOf = (piece: Uint8Array) => piece.length + 128
 
 /** Buffers the messages that the page sends on a stream, until the session has acknowledged them. */
 export class StreamInput {
-  /** The number of messages that have taken effect, and the size of their payloads. */
+  /** How many of the client's messages the session has handled and acknowledged. */
   taken = 0
   takenBytes = 0
   /** The unacknowledged messages that fit the flow-control window, oldest first. */
@@ -48,8 +48,8 @@ export class StreamInput {
   }
 
   /**
-   * Drops the acknowledged messages, and sends waiting ones. `taken` is the total number of messages that have taken
-   * effect.
+   * Drops the acknowledged messages, and sends waiting ones. `taken` is the total number of messages that the session
+   * has handled.
    */
   acknowledge(taken: number): void {
     for (const piece of this.#window.splice(0, taken - this.taken)) {
@@ -102,7 +102,8 @@ export class StreamOutput {
   #reportedPause = false
 
   /**
-   * Whether to send a `report` now: many received bytes are unacknowledged, or the owner must pause or resume sending.
+   * Whether the client should send its flow-control state to the node now: many received bytes are unacknowledged, or
+   * the node must pause or resume sending.
    */
   get isReportDue(): boolean {
     return this.#unacknowledgedCost >= ackBytes || this.#isPaused !== this.#reportedPause
@@ -116,7 +117,10 @@ export class StreamOutput {
     return this.#unreadCost >= (this.#reportedPause ? unreadBytesMax / 2 : unreadBytesMax)
   }
 
-  /** Returns the flow-control state, and marks it as reported. The caller must send it to the owner. */
+  /**
+   * Returns the flow-control state, which the caller must send to the node: how many message pieces have arrived, and
+   * whether the node should pause sending. Marks that state as reported.
+   */
   report(): { received: number; paused: boolean } {
     this.#unacknowledgedCost = 0
     this.#reportedPause = this.#isPaused
@@ -124,13 +128,13 @@ export class StreamOutput {
   }
 
   /**
-   * Adds received pieces, which are numbered from `first`, and skips duplicates. Throws a BatonError if a piece is
-   * missing or a message is too large.
+   * Adds received pieces of messages, which are numbered from `first`, and skips duplicates. Throws a BatonError if a
+   * piece is missing or a message is too large.
    */
   add(first: number, pieces: Uint8Array[]): void {
     for (const [i, piece] of pieces.entries()) {
       if (first + i > this.#received + 1) throw new BatonError('stream_lost', 'the session has lost a message')
-      // A duplicate must be acknowledged too, because it takes up room in the owner's flow-control window.
+      // A duplicate must be acknowledged too, because it takes up room in the sending node's flow-control window.
       this.#unacknowledgedCost += costOf(piece)
       if (first + i > this.#received) this.#addNext(piece)
     }

@@ -54,7 +54,7 @@ export class StreamWebSocket extends EventTarget {
     return this.#readyState
   }
 
-  /** The bytes of the messages that have yet to take effect. */
+  /** The number of bytes passed to `send` that the session has not acknowledged yet. */
   get bufferedAmount(): number {
     return this.#sentBytes - this.#link.input.takenBytes
   }

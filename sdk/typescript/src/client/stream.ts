@@ -5,8 +5,8 @@ import { binary, json, text } from './stream-pieces.js'
 import { copyBytes, decodeReply, encodeJSON, isBinary } from './values.js'
 
 /**
- * A stream between this tab and a session's handlers. Each message takes effect once and in order, also through moves,
- * deploys and crashes. `In` is what the page sends, and `Out` what it gets.
+ * A stream between this tab and a session's handlers. Each message takes effect once and in order, even across deploys,
+ * crashes, and moves of the session to another node. `In` is what the page sends, and `Out` what it gets.
  */
 export class Stream<In = any, Out = any> implements AsyncIterable<Out> {
   readonly #link: StreamLink
@@ -26,17 +26,21 @@ export class Stream<In = any, Out = any> implements AsyncIterable<Out> {
     return this.#link.id
   }
 
-  /** Resolves when the hook `open` has taken effect, and fails if the stream does not open. You need not wait for it. */
+  /**
+   * Resolves when the stream's `open` hook in the app has succeeded, and rejects if the stream does not open. You can
+   * send and read without waiting for it.
+   */
   get opened(): Promise<void> {
     return this.#link.opened
   }
 
   /**
    * Sends a string as text, an ArrayBuffer or a view of one as bytes, and anything else as JSON. It resolves when the
-   * message is queued, and waits only while 256 KiB of earlier messages have yet to take effect.
+   * message is queued, and waits only while 256 KiB of earlier messages are unacknowledged.
    *
-   * It fails with a TypeError if the value would not arrive unchanged, and with `value_too_large` above 1,000 KiB; the
-   * stream then goes on. After `end`, `close` or the stream's end, it fails with the stream's error or `stream_ended`.
+   * It fails with a TypeError for a value that JSON or UTF-8 cannot represent exactly, and with `value_too_large` above
+   * 1,000 KiB; the stream then goes on. After `end`, `close` or the stream's end, it fails with the stream's error or
+   * `stream_ended`.
    */
   async send(message: In): Promise<void> {
     if (isBinary(message)) return this.#link.send(binary, copyBytes(message))
@@ -55,8 +59,8 @@ export class Stream<In = any, Out = any> implements AsyncIterable<Out> {
   }
 
   /**
-   * Drops the unread messages, waits until the messages already sent have taken effect, and closes the stream. It never
-   * fails, and takes at most 60 seconds. It resolves to false if a message is not known to have taken effect.
+   * Drops the unread messages, waits until the session has handled the messages already sent, and closes the stream. It
+   * never fails, and takes at most 60 seconds. It resolves to false if the session has not confirmed all sent messages.
    */
   close(): Promise<boolean> {
     return this.#link.close()

@@ -1,6 +1,9 @@
 export const now = (): number => performance.now()
 
-/** Returns the delay after some failures: it doubles from `leastMs` to `mostMs`, with jitter. */
+/**
+ * Returns the delay before a retry. It starts at `leastMs`, doubles with each failure up to `mostMs`, and is randomly
+ * shortened by up to half.
+ */
 export const backoff = (failures: number, leastMs: number, mostMs: number): number =>
   (Math.min(mostMs, leastMs * 2 ** failures) * (1 + Math.random())) / 2
 
@@ -30,7 +33,7 @@ export function after(ms: number, callback: () => void): () => void {
       ;(worker ??= new Worker(URL.createObjectURL(new Blob([workerSource])))).postMessage(ms, [channel.port2])
       ;(port = channel.port1).onmessage = fire
     } catch {
-      /* The Content-Security-Policy forbids the worker, so the timer has to do. */
+      // The Content-Security-Policy forbids the Web Worker, so rely on the ordinary timer, which may fire late.
     }
   }
   return cancel

@@ -13,8 +13,8 @@ interface Token {
 }
 
 /**
- * Caches the user's token for all attachments and requests of one handle. The token is dropped when the last of them
- * has ended.
+ * Caches the user's token for all connections and HTTP requests of one session handle. The token is dropped when the
+ * last of them has ended.
  */
 export class Tokens {
   serial = 0
@@ -35,7 +35,10 @@ export class Tokens {
     return typeof this.login.credentials === 'function'
   }
 
-  /** Keeps the token until the returned function is called. */
+  /**
+   * Keeps the user's token in the cache until the returned function is called. When nothing holds the token any more,
+   * it is dropped.
+   */
   hold(): () => void {
     this.#users++
     return () => {
@@ -96,7 +99,8 @@ export class Tokens {
       this.#hadValue = Boolean(value)
       this.#token ??= { value: (value as string) || undefined, id, serial: ++this.serial, isSecondTry }
     }
-    // A token that arrives after the timeout is still stored, and wakes any later fetch that is waiting.
+    // Call the application's `credentials` function. If it answers after the timeout below, its token is still cached,
+    // and wakes any later #fetch that is waiting.
     void this.login
       .ask(id, this.#needsOwn)
       .then(take)
@@ -130,15 +134,16 @@ export class Tokens {
 }
 
 /**
- * Tracks which token one attachment or one HTTP request has sent, and decides whether a refusal calls for a new token.
+ * Tracks which token one connection to a session or one HTTP request has sent, and decides whether a refusal calls for
+ * a new token.
  */
 export class TokenUse {
   readonly end: () => void
   #token: Token | undefined
   #id = ''
   /**
-   * Tokens with a serial number up to this one were fetched before the current attempt, so they may lack a permission
-   * that the user now has.
+   * The serial number of the newest token when this request or connection began, or was last accepted. Tokens up to
+   * this number may lack a permission that the user has gained since, so they are renewed if a node refuses them.
    */
   #since: number
   #wasAccepted = false
@@ -160,7 +165,10 @@ export class TokenUse {
     return this.#token?.value
   }
 
-  /** Gets the token for the session `id`, as Tokens.get does, and remembers it as the token in use. */
+  /**
+   * Returns the user's token for the session `id`, and remembers it in case a node refuses it. Returns undefined for an
+   * anonymous user. If `isRequired` is true, a `credentials` function that returns no token is an error.
+   */
   async get(id: string, isRequired: boolean): Promise<string | undefined> {
     this.#id = id
     this.#token = await this.tokens.get(id, isRequired)

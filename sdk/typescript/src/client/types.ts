@@ -15,7 +15,10 @@ type InputOf<H> = H extends { schema: { '~standard': { types?: { input: infer In
 /** The handlers that `call` accepts: calls and queries. */
 export type Calls<T extends AnyType> = T['types']['calls'] & T['types']['queries']
 export type Queries<T extends AnyType> = T['types']['queries']
-/** The arguments after a method's name: the handler's input, which is optional if it may be undefined. */
+/**
+ * The arguments of `call` or `query` after the method's name: the input of the handler `H`, which is optional if it may
+ * be undefined, and the request's options.
+ */
 export type Arguments<H, Options> =
   undefined extends InputOf<H> ? [input?: InputOf<H>, options?: Options] : [input: InputOf<H>, options?: Options]
 /** The type of the reply that a client gets from the handler `H`. A reply of undefined arrives as null. */
@@ -23,8 +26,9 @@ export type Reply<H> = 0 extends 1 & H ? any : H extends (...args: any) => infer
 type NullIfVoid<R> = R extends void ? null : R
 
 /**
- * A push with a task's output. `value` is the output number `index`. If `discard` is set, the client must instead drop
- * the values that it has received from `index` on.
+ * The push that clients get when a task calls `emit`. `value` is the emitted value, and `index` its position in the
+ * task's output. If `discard` is set, the task is being retried, and the client must drop the values that it has
+ * received from `index` on.
  */
 export interface TaskOutput {
   key?: string
@@ -46,7 +50,7 @@ export type EventOf<T extends AnyType> = string extends keyof T['types']['topics
     ? PushEvent
     : PushOf<T['types']['topics'], T['types']['tasks']> | Extract<PushEvent, { type: 'gap' }>
 
-/** The values of a session type's signals, by name, and of its presence. */
+/** Maps the name of each signal of the session type `T` to the type of the signal's value. */
 export type Signals<T extends AnyType> = 0 extends 1 & T['types']['signals']
   ? Record<string, any>
   : {

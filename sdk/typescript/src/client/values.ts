@@ -3,8 +3,9 @@ import { fromBase64, join, noBytes, Reader, sha256, toBase64, toBytes, toText, v
 import { parseExactly } from './integers.js'
 
 /**
- * A push, or the notice that `missed` pushes are lost. `missed` is 0 if their number is not known: the position was of
- * another session with this id, or from before a restore. `id` is an opaque position for `after`.
+ * An event of `session.pushes`: a push, or a `gap`, which says that `missed` pushes were lost. `missed` is 0 if the
+ * number is unknown, because the session was restored from a backup or replaced by another with the same id. Pass an
+ * event's `id` as the option `after` to continue after that event.
  */
 export type PushEvent =
   | { type: 'push'; id: string; topic?: string; value?: any; text?: string; base64?: string }
@@ -38,7 +39,8 @@ export function encodeJSON(input: unknown): Uint8Array {
   )
 }
 
-// Uses Symbol.toStringTag, because instanceof fails for an ArrayBuffer from another realm, such as an iframe.
+// Reports whether a value is an ArrayBuffer or a view of one. Uses Symbol.toStringTag, because instanceof fails for an
+// ArrayBuffer from another realm, such as an iframe.
 export function isBinary(value: unknown): value is ArrayBufferLike | ArrayBufferView {
   return (
     typeof value === 'object' &&
@@ -46,7 +48,10 @@ export function isBinary(value: unknown): value is ArrayBufferLike | ArrayBuffer
   )
 }
 
-/** Returns a copy, because a call may be sent again after the application has reused its memory. */
+/**
+ * Copies the bytes of a buffer or view. Requests need their own copy, because they may be sent again after the
+ * application has overwritten its buffer.
+ */
 export function copyBytes(value: ArrayBufferLike | ArrayBufferView): Uint8Array {
   return (
     ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : new Uint8Array(value)
@@ -61,12 +66,18 @@ function tryJSON(text: string | undefined): { value: any } | undefined {
   }
 }
 
-/** Returns the value of a reply: null if it is empty, and its bytes if it is not JSON. */
+/**
+ * Parses a handler's reply as JSON. Returns null for a reply of zero bytes, and a copy of the bytes if they are not
+ * JSON.
+ */
 export function decodeReply(bytes: Uint8Array): any {
   return bytes.length === 0 ? null : (tryJSON(toText(bytes)) ?? { value: bytes.slice() }).value
 }
 
-/** Decodes a push as the HTTP API does. */
+/**
+ * Decodes the payload of a push. JSON becomes `value`, with `topic` if a line with a topic precedes it. Other UTF-8
+ * becomes `text`, and anything else `base64`.
+ */
 export function decodePush(bytes: Uint8Array): { topic?: string; value?: any; text?: string; base64?: string } {
   const text = toText(bytes)
   if (text === undefined) return { base64: toBase64(bytes) }
@@ -75,7 +86,7 @@ export function decodePush(bytes: Uint8Array): { topic?: string; value?: any; te
   return typed ? { topic, ...typed } : (tryJSON(text) ?? { text })
 }
 
-/** Packs the arguments of a built-in key-value method, each after its length. */
+/** Packs the arguments of a built-in key-value method, each prefixed with its length as a varint. */
 export function packFields(...fields: (string | Uint8Array)[]): Uint8Array {
   return join(
     fields
@@ -84,7 +95,9 @@ export function packFields(...fields: (string | Uint8Array)[]): Uint8Array {
   )
 }
 
-/** Returns the value in the reply of kv.get, or undefined. */
+/**
+ * Decodes the reply of the built-in method `kv.get`. Returns the key's value, or undefined if the key does not exist.
+ */
 export function unpackValue(reply: Uint8Array): any {
   const reader = new Reader(reply)
   return toText(reader.take()) === '1' ? decodeReply(reader.done ? noBytes : reader.take()) : undefined
@@ -108,8 +121,8 @@ export function readTicket(ticket: string): Ticket {
 }
 
 /**
- * Returns a ticket of the same session that gives at most this permission. No wider ticket can be derived from it.
- * A page needs a secure origin for this.
+ * Derives from `ticket`, a session's access secret, a weaker ticket that grants at most `permission`. Its holder cannot
+ * recover the original ticket. In a browser, this function needs a secure origin, because it uses crypto.subtle.
  */
 export async function narrow(ticket: string, permission: 'listen' | 'call' | 'close'): Promise<string> {
   const want = ['listen', 'call', 'close'].indexOf(permission) + 1
@@ -120,7 +133,10 @@ export async function narrow(ticket: string, permission: 'listen' | 'call' | 'cl
   return writeTicket({ id, secret })
 }
 
-/** Throws a TypeError if an option that narrows a right is present, but empty. A missing value must not lift the restriction. */
+/**
+ * Throws a TypeError if one of the options `names` is present but falsy, such as undefined or ''. These options
+ * restrict access, as `identity` does, so a value that is missing by mistake must not count as "no restriction".
+ */
 export function refuseEmpty<Options extends object>(options: Options, ...names: (keyof Options & string)[]): void {
   for (const name of names)
     if (name in options && !options[name])

@@ -1,11 +1,11 @@
-// The field `streams` of a session type.
+// The types and the validation of the `streams` option of `defineSession`.
 import { checkName } from '../protocol.js'
 import { type Accepted, isSchema, type Parsed, type Schema } from '../schema.js'
 import type { Postponable, Stream, StreamEnd, StreamInfo } from './types.js'
 
 /**
- * The options of a stream's definition, other than its hooks. If a value has no schema here, its type is inferred from
- * the hook's parameter.
+ * The schemas in a stream's definition. Without a schema for the opening argument or for the client's messages, that
+ * type is inferred from the parameter of the `open` or `message` hook.
  */
 export interface StreamOptions {
   /**
@@ -15,13 +15,19 @@ export interface StreamOptions {
   argument?: Schema<any, any>
   /** A schema or a `shape` for the client's messages. A message that the schema rejects closes the stream with `bad_payload`. */
   incoming?: Schema<any, any>
-  /** The `shape` of the messages for the client. Nothing checks them at run time. */
+  /**
+   * The type of the messages that the session sends to the client, declared with `shape<T>()`. Nothing checks them at
+   * run time.
+   */
   outgoing?: Schema<any, any>
-  /** The `shape` of `s.data`. Nothing checks it at run time. */
+  /**
+   * The type of the stream's `data` property, in which handlers keep their own data for each stream. Declare it with
+   * `shape<T>()`. Nothing checks it at run time.
+   */
   data?: Schema<any, any>
 }
 
-/** The hooks of a stream. Each is a handler, and takes effect once and in order. */
+/** The hooks of a stream. Each runs in a transaction, and each event of the stream is committed once and in order. */
 export interface StreamHooks<Context, Options = {}, Name extends string = string> {
   /** Runs when a client opens the stream. If it throws, the stream is refused, and `close` does not run. */
   open?: (tx: Context, s: StreamOf<Options, Name>, argument: ValueOf<Options, 'argument'>) => unknown
@@ -32,7 +38,10 @@ export interface StreamHooks<Context, Options = {}, Name extends string = string
    * closes it.
    */
   end?: (tx: Context, s: StreamOf<Options, Name>) => unknown
-  /** Runs after the stream has closed, for whatever reason. If it throws, it is retried like an alarm, and then goes to `onFailure`. */
+  /**
+   * Runs after the stream has closed, for whatever reason. If it throws, it is retried. If it keeps failing, the
+   * session type's `onFailure` hook is called.
+   */
   close?: (tx: Context, s: StreamInfo<ValueOf<Options, 'data'>, Name>, end: StreamEnd) => unknown
 }
 
@@ -41,14 +50,15 @@ type OptionsOf<All, Name> = Name extends keyof All ? All[Name] : {}
 type StreamOf<Options, Name extends string> = Stream<ValueOf<Options, 'outgoing'>, ValueOf<Options, 'data'>, Name>
 
 /**
- * The type of the field `streams`. The compiler infers `Names` and `Options` before it has looked at any hook, so they can give
- * the hooks their types.
+ * The type of the `streams` option of `defineSession`. `Names` is the union of the streams' names, and `Options` has
+ * each stream's schemas. The compiler infers both before it looks at any hook, so they can give the hooks' parameters
+ * their types.
  */
 export type StreamDefinitions<Context, Names extends string, Options> = {
   [Name in keyof Options]: { [Part in keyof Options[Name]]: Options[Name][Part] }
 } & { [Name in Names]: StreamOptions & StreamHooks<Context, NoInfer<OptionsOf<Options, Name>>, Name> }
 
-/** The type of each stream in a transaction, by name. */
+/** Maps each stream's name to the type of the stream object that handlers get, as from `tx.stream`. */
 export type OpenStreams<Names extends string, Options> = { [Name in Names]: StreamOf<OptionsOf<Options, Name>, Name> }
 
 type InputOf<Definition, Part, Hook> = Part extends keyof Definition
@@ -61,7 +71,10 @@ type InputOf<Definition, Part, Hook> = Part extends keyof Definition
       : unknown
     : void
 
-/** What the clients of streams pass and get, by name. `input` goes to the session, and `output` to the client. */
+/**
+ * Maps each stream's name to the types that its clients use: the `argument` that opens it, the `input` messages to the
+ * session, and the `output` messages to the client.
+ */
 export type StreamTypes<Definitions> = {
   [Name in keyof Definitions]: {
     argument: InputOf<Definitions[Name], 'argument', 'open'>
@@ -70,13 +83,16 @@ export type StreamTypes<Definitions> = {
   }
 }
 
-/** A stream's definition at run time. */
+/** A stream's schemas and hooks, with the loose types that the SDK uses internally to call them. */
 export type StreamDefinition = StreamOptions & { [Hook in keyof StreamHooks<any>]?: (...args: any[]) => unknown }
 
 const hookNames = ['open', 'message', 'end', 'close']
 const schemaNames = ['argument', 'incoming', 'outgoing', 'data']
 
-/** Checks the field `streams`. It throws a TypeError for an invalid name or part. */
+/**
+ * Validates the `streams` option of `defineSession`, and returns it as a Map. Throws a TypeError for an invalid name,
+ * hook or schema, or an unknown property.
+ */
 export function indexStreams(streams: Record<string, StreamDefinition> = {}): Map<string, StreamDefinition> {
   for (const [name, definition] of Object.entries(streams)) {
     checkName('stream', name)

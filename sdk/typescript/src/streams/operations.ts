@@ -15,7 +15,7 @@ const maxExpandedBytes = 16 << 20
 const maxDataBytes = 4 << 10
 const maxTextBytes = 256
 
-/** The fields of the operation `close`. */
+/** How a handler closes a stream: with an optional WebSocket close code and reason, or with an error. */
 export interface Closing {
   status?: number | undefined
   text?: string | undefined
@@ -44,14 +44,22 @@ export function failedClosing(error: Error | Failure): Closing {
   return { error: { code, message } }
 }
 
-/** The operations of one run on streams. Equal payloads are encoded once. */
+/**
+ * Collects what one handler does to streams: sending messages, setting `data`, and closing. A message that is sent
+ * several times is encoded only once.
+ */
 export class Operations {
   #sends = 0
-  /** The size of the payloads, counted for each send. */
+  /**
+   * The total size of the messages that the handler has sent. A message that goes to several streams counts each time.
+   */
   #expandedBytes = 0
   #distinctBytes = 0
   readonly #list: string[] = []
-  /** The index of the first send of each payload. */
+  /**
+   * For each distinct message, by format and content, the index in `#list` of the operation that first sent it. Later
+   * sends refer to that index instead of repeating the content.
+   */
   readonly #indexes: Record<Payload['field'], Map<string, number>> = {
     value: new Map(),
     text: new Map(),
@@ -59,7 +67,10 @@ export class Operations {
   }
   readonly #closings = new Map<string, Closing>()
 
-  /** Adds a message for the stream `id`. Throws a RangeError, and adds nothing, if the run would exceed a limit. */
+  /**
+   * Adds a message for the stream `id`. Throws a RangeError, and adds nothing, if the handler would exceed the limit on
+   * the number or the total size of its messages.
+   */
   send(id: string, payload: Payload): void {
     const indexes = this.#indexes[payload.field]
     const same = indexes.get(payload.content)

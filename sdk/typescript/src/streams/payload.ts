@@ -4,7 +4,7 @@ import { encodeForClients } from '../json.js'
 import type { RunMessage } from '../protocol.js'
 import { InvalidValueError } from '../refusals.js'
 
-/** An encoded message. */
+/** A stream message from a handler or task to a client, encoded for sending to the node. */
 export interface Payload {
   /** The field of the app protocol that carries the message. */
   readonly field: 'value' | 'text' | 'bytes'
@@ -14,7 +14,10 @@ export interface Payload {
   readonly bytes: number
 }
 
-/** Encodes a message. It throws a TypeError unless the client would get the same value. */
+/**
+ * Encodes a stream message for a client: bytes as base64, a string as text, and anything else as JSON. Throws a
+ * TypeError for a value that the encoding would change.
+ */
 export function toPayload(message: unknown): Payload {
   if (isBinary(message))
     return { field: 'bytes', content: toBuffer(message).toString('base64'), bytes: message.byteLength }
@@ -38,7 +41,9 @@ export function encodePayload({ field, content }: Payload): string {
   return `"${field}":${field === 'value' ? content : JSON.stringify(content)}`
 }
 
-/** Returns the client's message in a run of the hook `message`. */
+/**
+ * Decodes the message that a client has sent on a stream, from the node's request to run the stream's `message` hook.
+ */
 export function messageOf({ format, input }: RunMessage): unknown {
   // Copy the bytes out of the Buffer, because a small Buffer shares its ArrayBuffer with other data.
   return format === 'bytes' ? new Uint8Array(Buffer.from((input ?? '') as string, 'base64')) : (input ?? null)

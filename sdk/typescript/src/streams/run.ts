@@ -1,4 +1,4 @@
-// The streams of a session as one run sees them.
+// Implements the stream objects that a handler uses during one transaction.
 import type { Member } from '../context.js'
 import { AppError } from '../errors.js'
 import { decode, encode, encodeParsed } from '../json.js'
@@ -11,7 +11,9 @@ import { cleanClosing, type Closing, failedClosing, Operations } from './operati
 import { toPayload } from './payload.js'
 import type { Postponable, Stream } from './types.js'
 
-/** Gives a handler its streams, and collects their operations. */
+/**
+ * Gives a handler the session's open streams, and collects what the handler does to them, such as sending and closing.
+ */
 export class RunStreams {
   readonly operations = new Operations()
   /** True if the hook `message` has called `later`, to handle the client's message again after a pause. */
@@ -19,7 +21,10 @@ export class RunStreams {
   readonly #open = new Map<string, StreamEntry>()
   readonly #handles = new Map<string, StreamHandle>()
 
-  /** `memory` is undefined if the handler has no access to a session memory. */
+  /**
+   * `memory` gives access to the object behind `tx.memory`. It is undefined if the handler has none, as when the
+   * session type declares no `memory`.
+   */
   constructor(
     private readonly run: RunMessage,
     private readonly draft: Draft,
@@ -61,13 +66,17 @@ export class RunStreams {
   }
 
   /**
-   * Throws if the hook has called `later`. Called before the memory changes, because such a change could not be undone.
+   * Throws if the stream's `message` hook has called `later`, which discards the hook's effects. Called on each access
+   * to `tx.memory`, because changes to that object could not be discarded.
    */
   checkNotPostponed(): void {
     if (this.isPostponed) throw new InvalidValueError('the memory cannot change after later: return from the hook')
   }
 
-  /** Returns the operations of a handler that has succeeded. */
+  /**
+   * Called when the handler has succeeded. Returns its stream operations (sends, changes of `data`, and closes) as JSON
+   * texts for the node.
+   */
   finish(): string[] {
     for (const [id, handle] of this.#handles) if (this.#open.has(id)) handle.saveData()
     return this.operations.encode()
@@ -80,7 +89,10 @@ export class RunStreams {
   }
 }
 
-/** A run's copy of a stream's data, and the JSON from which it was made. */
+/**
+ * A handler's private copy of a stream's `data` property, and the stored JSON text with which it is compared to detect
+ * a change.
+ */
 interface DataCopy {
   value: unknown
   stored: string | undefined
@@ -139,7 +151,10 @@ class StreamHandle implements Stream, Postponable {
     this.#streams.postpone(this.id)
   }
 
-  /** Adds the operation `data` if the handler has changed the data. */
+  /**
+   * If the handler has changed this stream's `data` property, queues an operation that makes the node store the new
+   * value.
+   */
   saveData(): void {
     if (!this.#data) return
     const json = encode(this.#data.value, "the stream's data")
@@ -147,7 +162,7 @@ class StreamHandle implements Stream, Postponable {
   }
 
   // Returns this run's copy of the stream's data. The original must stay unchanged, because the handler may run again
-  // after the memory is built.
+  // from its start if it has to wait for `tx.memory` to be built.
   #useData(): DataCopy {
     if (this.#data) return this.#data
     const stored = this.#entry.data === undefined ? undefined : encodeParsed(this.#entry.data)

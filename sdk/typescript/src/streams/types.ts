@@ -1,15 +1,15 @@
 // The types through which handlers and tasks use streams.
 import type { Member } from '../context.js'
 
-/** What the session knows of a stream. */
+/** The read-only properties of a stream between a client and a session, as handlers see them. */
 export interface StreamInfo<Data = any, Name extends string = string> {
-  /** Unique within the session. Keep it to find the stream in another handler or in a task. */
+  /** The stream's id, unique within the session. Keep it to find the stream in another handler or in a task. */
   readonly id: string
-  /** The stream's key in `streams`. */
+  /** The name under which the stream is declared in the `streams` option of `defineSession`. */
   readonly name: Name
   /** The member that has opened the stream. */
   readonly member: Member
-  /** The id of that member's tab. */
+  /** The id of the browser tab that has opened the stream. */
   readonly tab: string
   /** The application's own data for this stream. Undefined until a handler assigns it. */
   readonly data: Data
@@ -42,8 +42,9 @@ export interface Stream<Outgoing = any, Data = any, Name extends string = string
 /** The additional method that a stream has inside its hook `message`. */
 export interface Postponable {
   /**
-   * Drops the effects of this run, and runs the hook again for the same message after a pause. The client's later messages wait.
-   * It throws a TypeError if the hook has used `tx.memory`, whose changes cannot be dropped: decide with `tx.peekMemory()`.
+   * Postpones the client's message: discards the effects of the running `message` hook, and runs the hook again for the
+   * same message after a pause. The client's later messages wait. It throws a TypeError if the hook has used
+   * `tx.memory`, whose changes cannot be dropped: use `tx.peekMemory()` to decide whether to postpone.
    */
   later(): void
 }
@@ -51,9 +52,9 @@ export interface Postponable {
 /** How a stream has closed. */
 export interface StreamEnd {
   /**
-   * `done`: a handler has closed it. `failed`: a hook has thrown, or a handler has called `fail`. `cancelled`: the client has
-   * closed it. `lost`: the client was absent for a minute, or the session was restored.
-   * `too_slow`: too many messages waited for the client.
+   * Why the stream has closed. `done`: a handler has closed it. `failed`: a hook has thrown, or a handler has called
+   * `fail`. `cancelled`: the client has closed it. `lost`: the client was absent for a minute, or the session was
+   * restored from a backup. `too_slow`: too many messages waited for the client.
    */
   readonly reason: 'done' | 'failed' | 'cancelled' | 'lost' | 'too_slow'
   /** The error that ended the stream. Set if `reason` is `failed`. */
@@ -66,9 +67,10 @@ export interface StreamEnd {
 /** The handle through which a task sends messages on a stream. */
 export interface TaskStream<Outgoing = any, Checkpoint = any> {
   /**
-   * Sends a message of up to 1,000 KiB, which commits together with the task's checkpoint. So an attempt that continues from
-   * `resume` repeats no message and skips none. It resolves when the message is queued, and waits while the client is more than
-   * 1 MiB behind. It rejects with `stream_ended` once the stream is known to have closed; that error ends the task without a retry.
+   * Sends a message of up to 1,000 KiB, and saves `checkpoint` as the task's progress in the same commit. A retry of
+   * the task that continues from that checkpoint, which it gets as `resume`, thus repeats no message and skips none. It
+   * resolves when the message is queued, and waits while the client is more than 1 MiB behind. It rejects with
+   * `stream_ended` once the stream is known to have closed; that error ends the task without a retry.
    */
   send(message: Outgoing, checkpoint: Checkpoint): Promise<void>
 }
