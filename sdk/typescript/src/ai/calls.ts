@@ -1,11 +1,12 @@
-// The tool calls of an answer that have no result yet. Handlers, tasks and pages all find them with `track`.
+// Tracks the open tool calls of an answer: those that have no result yet. The session's handlers, the task that writes
+// the answer, and the browser all use this module.
 import { isToolUIPart } from 'ai'
 import { type CallChunk, type Chunk, isResult } from './chunks.js'
 
 export interface OpenCall {
   /** The `toolCallId`. It is unique only within one step of the model. */
   id: string
-  /** The index of the call's chunk, which is unique in the answer. */
+  /** The index, among the answer's chunks, of the chunk that made this tool call. Unlike `id`, it is unique in the answer. */
   at: number
   byProvider?: boolean | undefined
   runsInPage?: boolean | undefined
@@ -15,8 +16,8 @@ export interface OpenCall {
 }
 
 /**
- * Returns the tool calls that still have no result after `chunk`, given those before it. `at` is the chunk's index in
- * the answer.
+ * Returns the tool calls that still have no result after `chunk`, given the calls `open` that had none before that
+ * chunk. `at` is the chunk's index in the answer.
  */
 export function track(open: readonly OpenCall[], chunk: Chunk, at: number): readonly OpenCall[] {
   switch (chunk.type) {
@@ -62,8 +63,8 @@ function trackPart(
 }
 
 /**
- * Applies `track` to each of `chunks`, and returns the tool calls that still have no result. `from` is the index of the
- * first chunk.
+ * Returns the tool calls that still have no result after `chunks`, given the calls `open` that had none before them.
+ * `from` is the index in the answer of the first of `chunks`.
  */
 export function trackAll(open: readonly OpenCall[], chunks: readonly Chunk[], from: number): readonly OpenCall[] {
   return chunks.reduce((calls, chunk, i) => track(calls, chunk, from + i), open)
@@ -111,14 +112,14 @@ export function unstoredText(error: Error): string {
 }
 
 /**
- * Returns the idempotency key of the tool call in `chunk`. If none is stored, the key is derived from the answer's id
- * and the chunk's index `at`.
+ * Returns the idempotency key of the tool call in `chunk`. If the chunk has no `idempotencyKey`, the key is derived
+ * from the answer's id and the chunk's index `at`.
  */
 export function keyOf(answerId: string, at: number, chunk: Chunk): string {
   return (chunk as CallChunk).idempotencyKey ?? `${answerId}-${at}`
 }
 
-/** What a page adds to a tool call: an approval, or a result. */
+/** A browser page's response to a tool call: the user's approval or denial, or the result of a tool that ran in the page. */
 export interface ToolResponse {
   toolCallId: string
   approved?: boolean

@@ -1,4 +1,5 @@
-// An answer is a sequence of the AI SDK's UI message chunks, which only grows. DESIGN.md describes what Baton adds to them.
+// An answer (an assistant message) is stored as an append-only sequence of the AI SDK's UI message chunks. This module
+// defines those chunks, with the types and fields that Baton adds; see DESIGN.md.
 import type { UIMessage, UIMessageChunk } from 'ai'
 import type { HasFiles } from './files.js'
 
@@ -14,29 +15,39 @@ export interface Entry {
    * then.
    */
   error?: string
-  /** How often the answer was continued. */
+  /** How many times a user has asked the model to extend this answer, with the call `continue`. Undefined means never. */
   continued?: number
 }
 
-/** One page of a message's content. The items are the chunks of an answer, or a single UIMessage for any other role. */
+/**
+ * One reply of the paginated query `content`, with some of a message's items. The items of an assistant message are its
+ * chunks. Any other message has a single item, the UIMessage itself.
+ */
 export interface Content {
   items: any[]
-  /** Whether more items follow this page. */
+  /** Whether the message has more items after those in this reply. */
   more: boolean
   /** Whether the message is an answer that is still being written. */
   running: boolean
-  /** The error text, if this is the chat's last answer and it has failed. */
+  /** The error text, if this is the chat's last answer and it has failed. Otherwise null. */
   error: string | null
   isLast: boolean
   /**
    * The message's total number of items, if known. Only set for the chat's last message, while it is not being written.
    */
   length?: number | undefined
-  /** True if the last answer was requested by the user who is reading, or by no user. */
+  /**
+   * True if the reading user requested the last answer, or if that request had no user identity. Only then does the
+   * reader's page run the answer's client-side tools.
+   */
   isOwn: boolean
 }
 
-/** An output of the task that writes an answer: its chunks from the index `at` on, and data parts that are not stored. */
+/**
+ * A batch of new chunks that is pushed to pages while an answer is being written. `number` is the answer's message
+ * number, `at` is the index of the batch's first chunk in the answer, and `transient` has data parts that are not added
+ * to the message.
+ */
 export interface Progress {
   number: number
   at: number
@@ -58,12 +69,12 @@ export type Chunk = HasFiles &
   (
     | Exclude<UIMessageChunk, { type: 'tool-input-available' | 'reset-step' | 'finish' }>
     | CallChunk
-    /** With `to`, discards the answer's chunks from that index on. */
+    /** If `to` is set, this chunk discards the answer's earlier chunks from the index `to` on, so that a retry can replace them. */
     | { type: 'reset-step'; to?: number }
     | (ChunkOf<'finish'> & { isAbort?: true })
     /** Is stored just before a tool runs. After this chunk, the tool may have had side effects. */
     | { type: 'tool-execution-start'; toolCallId: string }
-    /** A complete part of an imported answer. These chunks follow the answer's `start` chunk. */
+    /** A whole message part in one chunk. `importChat` stores an answer as a `start` chunk, one such chunk per part, and `finish`. */
     | { type: 'part'; part: UIMessage['parts'][number]; idempotencyKey?: string }
   )
 
@@ -98,7 +109,10 @@ export function isPreliminary(chunk: Chunk): boolean {
   return chunk.type === 'tool-output-available' && chunk.preliminary === true
 }
 
-/** Returns chunks in which consecutive deltas of one part are joined, and only the last of consecutive preliminary results is left. */
+/**
+ * Returns a shorter, equivalent list of chunks. Consecutive deltas of the same message part are concatenated, and of
+ * consecutive preliminary results of a tool call, only the last is kept.
+ */
 export function joinDeltas(chunks: readonly Chunk[]): Chunk[] {
   const joined: any[] = []
   for (const chunk of chunks as any[]) {

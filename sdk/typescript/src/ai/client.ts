@@ -1,2 +1,2 @@
-// The page's side of a chat, for any framework of the AI SDK; see docs/reference/ai-sdk.md.
+// The browser API of a Baton chat, for any UI framework that the AI SDK supports; see docs/reference/ai-sdk.md.
 export { ChatController, type ChatControllerOptions } from './page/controller.js'

@@ -11,8 +11,8 @@ const filesBytesMax = 64 << 20
  */
 export const pieceBytes = 384 << 10
 /**
- * The size limit of a message or chunk without its files. With the rest of a call's input, it stays within a node's
- * limit for one value.
+ * The size limit in bytes of a message or chunk, not counting its files. It leaves room for the other fields of the
+ * request that carries the message, because a Baton node limits the size of a request's whole input.
  */
 export const itemBytesMax = 1000 << 10
 /** The length from which a base64 string or data URL is stored as a file. Shorter strings stay inline. */
@@ -31,13 +31,16 @@ export interface FileRef {
   /** Set if the original value is a data URL: the part of the URL before the base64 data. */
   prefix?: string | undefined
   /**
-   * True if the file holds the original value as JSON. With neither this flag nor `prefix`, the value is the file's
-   * base64.
+   * True if the file holds the JSON encoding of the value that it replaces. If neither this flag nor `prefix` is set,
+   * that value was a base64 string, and the file holds the decoded bytes.
    */
   isJSON?: boolean | undefined
 }
 
-/** A message or chunk that may contain placeholders. `batonFiles` lists the files that they stand for. */
+/**
+ * A message or chunk whose large values may have been moved to files, and replaced by placeholders (`baton-file:ID`).
+ * `batonFiles` lists those files.
+ */
 export interface HasFiles {
   batonFiles?: FileRef[]
 }
@@ -55,7 +58,10 @@ export interface Split<T> {
   files: NewFile[]
 }
 
-/** The input of the call `upload`. */
+/**
+ * One piece of a file, as sent to the session's call `upload`. `id` and `size` describe the whole file, and `index`
+ * counts its pieces from 0.
+ */
 export interface Piece {
   id: string
   size: number
@@ -69,7 +75,7 @@ export class TooLargeError extends RangeError {
   readonly appCode = 'too_large'
 }
 
-/** The codes with which a node refuses to store more in a chat. */
+/** The error codes that mean that a chat has reached a storage limit. */
 export const fullCodes = ['collections_full', 'quota_exceeded', 'budget_exceeded', 'state_too_large', 'too_many_files']
 
 export const isPlaceholder = (text: string): boolean => text.startsWith('baton-file:')
@@ -151,7 +157,10 @@ export function checkFiles(refs: readonly FileRef[]): void {
   }
 }
 
-/** Reports whether a JSON value is nested too deep for the input of a call. */
+/**
+ * Reports whether a JSON value is nested more than `depthMax` levels deep, so that a node might reject it. `depth` is
+ * the current level of the recursion.
+ */
 export function isTooDeep(value: unknown, depth = 0): boolean {
   return (
     typeof value === 'object' &&
@@ -186,7 +195,8 @@ export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax):
     if (file) files.push(file)
     return file ? placeholderOf(file.ref) : text
   })
-  // Move single fields of an imported part, never the whole part: `track` needs its small fields, such as `toolCallId`.
+  // For a `part` chunk, move single fields of the part into files, never the whole part. Small fields such as
+  // `toolCallId` must stay inline, so that open tool calls can be found without reading files.
   const fields = item.type === 'part' ? item.part : item
   const moveOut = (key: string) => {
     const file = fileOfJSON(fields[key])
@@ -237,8 +247,8 @@ export function splitMessage(
 export function withFiles<T extends HasFiles>(item: T, valueOf: (ref: FileRef) => unknown): T {
   if (!item.batonFiles) return item
   const { batonFiles, ...rest } = item
-  // Each entry of `batonFiles` replaces only one placeholder, so the limits on that list also bound the size of the
-  // result.
+  // Use each entry of `batonFiles` only once. Otherwise a message could repeat one placeholder many times, and expand
+  // far beyond the size limit for its files.
   const unused = [...batonFiles]
   const restore = (value: unknown): any =>
     mapStrings(value, text => {
@@ -251,7 +261,7 @@ export function withFiles<T extends HasFiles>(item: T, valueOf: (ref: FileRef) =
   return restore(rest)
 }
 
-/** Stores a file. `send` makes the call `upload`. */
+/** Uploads a file piece by piece. `send` must pass one piece to the session's call `upload`. */
 export async function upload(
   { ref: { id, size }, base64 }: NewFile,
   send: (piece: Piece) => Promise<unknown>,
@@ -262,8 +272,8 @@ export async function upload(
 }
 
 /**
- * Reads a file, and resolves to its original value, or to undefined if a piece is missing or its JSON is invalid.
- * `readPiece` must resolve to base64.
+ * Downloads a file, and resolves to the string or JSON value that was stored in it. Resolves to undefined if a piece of
+ * the file is missing, or the JSON is invalid. `readPiece` must fetch the piece with the given index, as base64.
  */
 export async function download(
   ref: FileRef,

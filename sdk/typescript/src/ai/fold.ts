@@ -51,8 +51,8 @@ export class Fold {
   }
 
   /**
-   * Applies chunks to `message`. They must not include a `reset-step` that discards earlier chunks. Await each call
-   * before the next.
+   * Applies chunks to `message`. Applied chunks cannot be undone, so use `liveChunks` first to remove those that a
+   * `reset-step` discards. Await each call before the next.
    */
   async add(chunks: readonly Chunk[]): Promise<void> {
     if (this.error) return

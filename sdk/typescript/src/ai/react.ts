@@ -5,11 +5,14 @@ import type { Client } from '../client.js'
 import { ChatController, type ChatControllerOptions } from './page/controller.js'
 
 export interface BatonChatOptions<M extends UIMessage> extends ChatControllerOptions<M> {
-  /** Returns the id of a user's new message. */
+  /** Generates the id for each new user message. The default is the AI SDK's generator. */
   generateId?: () => string
 }
 
-/** A chat of the AI SDK whose messages are those of a session. `ChatController` documents its further members. */
+/**
+ * An AI SDK `Chat` for React whose messages are stored in a Baton session. The members that it adds, such as
+ * `loadOlder`, are documented at `ChatController`.
+ */
 export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
   readonly #controller: ChatController<M>
   readonly loadOlder: ChatController['loadOlder']
@@ -46,7 +49,10 @@ export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
   }
 }
 
-/** Returns the chat of a session for `useChat({ chat })`. It calls the callbacks of the latest render, and reads the other options once. */
+/**
+ * A React hook that returns the chat stored in the session `id`. Pass the result to `useChat({ chat })`. Callbacks in
+ * `options` may change with each render. The other options are read again only when `client` or `id` changes.
+ */
 export function useBatonChat<M extends UIMessage = UIMessage>(
   client: Pick<Client, 'session'>,
   id: string,

@@ -1,4 +1,4 @@
-// Copies a history into a chat, and out of it.
+// Implements `importChat` and `exportChat`, which copy messages into and out of a chat's session.
 import { type UIMessage, validateUIMessages } from 'ai'
 import type { ChatSession } from '../ai.js'
 import type { Session } from '../client.js'
@@ -17,7 +17,8 @@ import {
 import { toMessage } from './fold.js'
 
 /**
- * The input of the call `append`: a new message if `from` is 0, or else the last message's chunks from that index on.
+ * The input of the call `append`, with which `importChat` stores a message in batches. If `from` is 0, `items` begin a
+ * new message. Otherwise they are further chunks of the last message, starting at the index `from`.
  */
 export interface Appendix {
   id: string
@@ -28,13 +29,16 @@ export interface Appendix {
 
 type Chat = Pick<Session<ChatSession>, 'call' | 'query'>
 
-/** A handle of a chat, or a chat of the test kit. */
+/** The chat to import into or export from: a client's session handle, or a session from `testSession`. */
 export interface ChatHandle {
   call(method: any, input: any): Promise<any>
   query(method: any, input: any): Promise<any>
 }
 
-/** Reads a message from the index `from` on, and passes each page to `add`. It resolves to the last page. */
+/**
+ * Reads the content of the message `number` from the item index `from` on, with as many queries as needed. Passes the
+ * items of each reply to `add`, and resolves to the last reply.
+ */
 export async function readRest(
   session: Chat,
   number: number,
@@ -75,8 +79,9 @@ export async function exportChat<M extends UIMessage = UIMessage>(session: ChatH
 }
 
 /**
- * Adds messages to the end of a chat, without asking the model. It needs the token of a back end, and a chat that exists. It skips
- * the ids that the chat has, so call it again if it was interrupted. It rejects with `answer_running` while the chat has a running answer.
+ * Appends messages to an existing chat, without calling the model. `session` must come from a client with an API token.
+ * Messages whose ids are already in the chat are skipped, so an interrupted import can be repeated. Rejects with
+ * `answer_running` while an answer is being written.
  */
 export async function importChat(session: ChatHandle, messages: readonly UIMessage[]): Promise<void> {
   const copies = throughJSON(messages)
@@ -99,7 +104,7 @@ export async function importChat(session: ChatHandle, messages: readonly UIMessa
   }
 }
 
-/** Stores the items of a message from the index `from` on. */
+/** Stores one imported message and its files. `from` is the number of its chunks that an interrupted import has already stored, or 0. */
 async function append(session: Chat, message: UIMessage, from: number): Promise<void> {
   const { id, role } = message
   const splits: Split<object>[] =

@@ -10,20 +10,23 @@ import { createRuntime, type Runtime } from '../runtime.js'
 
 export type Types = Record<string, SessionType>
 
-/** What an app needs of the cluster that it serves. */
+/** The clock and callbacks through which an in-process app (LocalApp) talks to the test's simulated cluster. */
 export interface AppHost {
   readonly clock: Clock
   /** Passes a protocol message, given as JSON text, to the node. */
   send(message: string): void
-  /** Ends the app's connection. */
+  /** Closes the app's connection to the simulated node. */
   disconnect(): void
   /** Is called with each unexpected exception of a handler. */
   onException(thrown: unknown): void
-  /** Is called with an error that has no caller to receive it, such as an exception in a tick. */
+  /** Is called with an error that has no caller to receive it, such as an exception in a session's periodic tick handler. */
   onFailure(thrown: unknown): void
 }
 
-/** An app that runs in the test's process. It uses the same dispatcher as `serve`, but connects to the test engine. */
+/**
+ * An app that runs in the test's process. It uses the same dispatcher as `serve`, but connects to a cluster that the
+ * child process `baton test-engine` simulates.
+ */
 export class LocalApp {
   /** The `hello` message that the app sends when it connects, as JSON text. */
   readonly hello: string
@@ -31,7 +34,7 @@ export class LocalApp {
   readonly #dispatcher: Dispatcher
   #hasEnded = false
 
-  /** Throws a TypeError for `types` that `serve` would refuse. */
+  /** Creates an app that serves the session types in `types`. Throws a TypeError if they are invalid, as `serve` does. */
   constructor(
     readonly types: Types,
     private readonly host: AppHost,
@@ -40,7 +43,8 @@ export class LocalApp {
       log: { info() {}, error: (_, thrown) => host.onException(thrown) },
       clock: host.clock,
     })
-    // Memories also logs warnings through `error`, without an exception. Those must not fail the test.
+    // Fail the test if the cache of `tx.memory` objects logs an exception. The cache also logs mere warnings through
+    // `error`, with `thrown` undefined, and those are ignored.
     const memories = new Memories(runtime.memories.maxBytes, {
       info() {},
       error: (_, thrown) => thrown === undefined || host.onFailure(thrown),
@@ -64,7 +68,8 @@ export class LocalApp {
     if (this.#hasEnded) return
     if (message.type === 'drained') return this.end()
     if (message.type === 'error') return this.host.onFailure(new BatonError(message.code, message.message))
-    // Without `account`, the app does not report how long its handlers take. Real time must not affect the test's node.
+    // The field `account` asks the app to report how long a handler takes. Remove it, so that real time cannot affect
+    // the simulated node.
     if (message.type === 'run') delete message.account
     if (message.type === 'update') for (const signal of message.signals ?? []) delete signal.account
     this.#dispatcher.handle(message)
@@ -78,7 +83,7 @@ export class LocalApp {
     this.#send('{"type":"leaving"}')
   }
 
-  /** Ends the app at once. */
+  /** Stops the app at once, as in a crash: disconnects it, cancels its running work, and frees its sessions' memory without saving it. */
   end(): void {
     if (this.#hasEnded) return
     this.#hasEnded = true

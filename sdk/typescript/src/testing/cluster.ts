@@ -10,17 +10,18 @@ import { login, type TestTab } from './tab.js'
 export interface TestOptions<S> {
   /** Initial values for fields of the session's state. They replace what `onCreate` has stored. */
   state?: Partial<S>
-  /** The identity with which the session is opened. Handlers see it, unless a request has its own. */
+  /** The user identity with which the session is created. Handlers see it as `tx.identity`, unless a request has an identity of its own. */
   identity?: string
   /**
-   * The version under which `state` is stored. Set an older one to test `migrate`, which runs before the first request.
+   * The schema version under which the option `state` is stored, by default the session type's `stateVersion`. Set an
+   * older one to test `migrate`, which runs before the first request.
    */
   stateVersion?: number
 }
 
 /**
- * The session type that the prefix of `Id` names, or the general `SessionType` if the compiler does not know the
- * prefix.
+ * Looks up the session type for an id of the form `TYPE:NAME` in `All`. Gives the general `SessionType` if `Id` is not
+ * a literal of that form.
  */
 type TypeOf<All extends Types, Id> = Id extends `${infer Name}:${string}` ? All[Name & keyof All] : SessionType
 
@@ -38,7 +39,10 @@ export function testSession<T extends SessionType>(
   return new TestCluster(driver).open(id, options) as TestSession<T>
 }
 
-/** Returns a cluster in memory, with an app that serves `types`, as in `serve`. Its sessions share a clock, and get each other's messages. */
+/**
+ * Returns an in-memory cluster for tests with several sessions. `types` maps names to session types, as in `serve`. The
+ * sessions share a virtual clock, and the messages that they send to each other are delivered.
+ */
 export function testCluster<All extends Types>(types: All): TestCluster<All> {
   return new TestCluster(new Driver(types, false))
 }
@@ -56,7 +60,10 @@ export class TestCluster<All extends Types> extends TestApp {
     return [...this.#driver.records.sessions.keys()].sort()
   }
 
-  /** Opens a session, as a back end does. It throws `session_exists` if the id is taken. Any other refusal fails the next request. */
+  /**
+   * Creates the session `id`, as a back end would. Throws `session_exists` if the id is taken. The creation only runs
+   * with the test's next request, so any other error, such as an exception in `onCreate`, rejects that request.
+   */
   open<Id extends string>(
     id: Id,
     options: TestOptions<TypeOf<All, Id>['types']['state']> = {},
@@ -74,19 +81,30 @@ export class TestCluster<All extends Types> extends TestApp {
     return new TestSession(driver, record)
   }
 
-  /** Returns a session that exists, such as one that a message has opened. Otherwise it throws `unknown_session`. */
+  /**
+   * Returns the existing session `id`, such as one that was created by a message from another session. Throws
+   * `unknown_session` if there is none.
+   */
   session<Id extends string>(id: Id): TestSession<TypeOf<All, Id>> {
     const record = this.#driver.records.sessions.get(id)
     if (!record) throw new BatonError('unknown_session', `the session ${id} does not exist`)
     return new TestSession(this.#driver, record)
   }
 
-  /** Resolves to all sessions of a type that have a tag, as `list` of a back end yields them. */
+  /**
+   * Resolves to the sessions of the type `type` that carry the tag `tag`, in the same form as the client's `list`. If
+   * `tag` is a user's tag, `openedBy` selects the sessions that this user has created ('user'), or those that others
+   * have ('others').
+   */
   list<Summary = any>(type: string, { tag, openedBy }: TagOptions): Promise<ListedSession<Summary>[]> {
     return this.#driver.request({ op: 'list', prefix: type.replace(/^[^:]+$/, '$&:'), tag, opened_by: openedBy })
   }
 
-  /** Attaches a new tab of a user who has no ticket. With `open`, `authorizeOpen` decides on a session that does not exist. */
+  /**
+   * Connects a new simulated browser tab to the session `id`, as the logged-in user `user`. The session type's
+   * `authorize` hook decides whether the user gets access. With `options.open`, a missing session is created if the
+   * `authorizeOpen` hook allows that.
+   */
   login<Id extends string>(
     id: Id,
     user: string,
@@ -96,8 +114,8 @@ export class TestCluster<All extends Types> extends TestApp {
   }
 
   /**
-   * Replaces the app gracefully. Pass `types` to deploy another version, which migrates each session before its next
-   * request.
+   * Simulates a deploy: starts a new app, and shuts the old one down gracefully. Pass `types` to deploy new versions of
+   * the session types. Each session is then migrated before its next request.
    */
   override async deploy(types: Types = this.#driver.app.types): Promise<void> {
     await this.#driver.replaceApp(types, false)

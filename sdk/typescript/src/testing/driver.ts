@@ -27,7 +27,7 @@ const unreachable = new FinalizationRegistry<{ engine: Engine; cluster: number }
 export class Driver {
   readonly records = new Records()
   readonly clock = new VirtualClock()
-  /** Replaces each message of an app, given as JSON text. The SDK's own tests inject faults with it. */
+  /** Transforms each protocol message (JSON text) that an app sends to the node. The SDK's own tests override it to inject faults. */
   filter = (message: string): string => message
   /** The app that was started last. Apps that it replaced may still be finishing their work. */
   app: LocalApp
@@ -53,7 +53,7 @@ export class Driver {
     this.app = this.#startApp(types)
   }
 
-  /** Returns the type of a session in the latest app, or throws a TypeError. */
+  /** Returns the session type that the current app defines for the session id `id` (`TYPE:NAME`). Throws a TypeError if there is none. */
   typeOf(id: string): SessionType {
     const type = Object.entries(this.app.types).find(([name]) => id.startsWith(`${name}:`))?.[1]
     if (!type)
@@ -69,7 +69,10 @@ export class Driver {
     this.#commands.push(withMember(command, name, text))
   }
 
-  /** Sends a command, and resolves to its reply once all work that the command caused is done. `input` is JSON text. */
+  /**
+   * Sends a command to the test engine, and resolves to its reply once all work that the command caused is done.
+   * `input` is the command's payload as JSON text, such as the argument of a call.
+   */
   request(command: Command, input?: string): Promise<any> {
     if (this.#end) return Promise.reject(this.#end)
     return new Promise((resolve, reject) => {
@@ -196,8 +199,8 @@ export class Driver {
   #toError({ code, message, app_code: appCode }: ErrorBody): BatonError {
     const failures = this.#exceptions.map(thrown => ({ thrown, ...toFailure(thrown) }))
     const withText = failures.findLast(failure => message.endsWith(failure.message))
-    // Fall back to the error code, because the exception's message reaches neither a tab nor the caller of a refused
-    // request.
+    // Also look for the handler's exception by error code. Matching by text is not enough, because the node leaves the
+    // exception's text out of errors for browser tabs and for refused requests.
     const withCode = failures.findLast(({ thrown }) => toFailure(thrown, code === 'bad_payload').code === code)
     const cause = (withText ?? withCode)?.thrown
     return new BatonError(code, message, { appCode, cause })

@@ -22,7 +22,7 @@ let shared: Engine | undefined
 export class Engine {
   readonly #program = process.env.BATON_BIN || 'baton'
   readonly #child: ChildProcessWithoutNullStreams
-  /** The calls of `exchange` that wait for a report, oldest first. For each cluster, the engine responds in order. */
+  /** The pending requests to the engine process, oldest first. The engine answers the requests of each cluster in order. */
   readonly #waiters: Waiter[] = []
   #hasGreeted = false
   #stderr = ''
@@ -38,7 +38,7 @@ export class Engine {
     const child = (this.#child = spawn(this.#program, ['test-engine']))
     child.on('error', error => this.#fail(`cannot start "${this.#program}" (${error.message}). ${advice}`))
     child.on('close', (code, signal) => this.#handleExit(code ?? signal))
-    child.stdin.on('error', () => {}) // the process has ended
+    child.stdin.on('error', () => {}) // the listeners above report that the process has ended
     child.stderr.on('data', chunk => (this.#stderr += chunk))
     createInterface({ input: child.stdout }).on('line', line => this.#receive(line))
   }

@@ -3,11 +3,11 @@ import type { Driver } from './driver.js'
 import type { FollowedRecord } from './records.js'
 
 /**
- * A query that a test tab follows. After each step of the test, the last of `replies` reflects the session's current
- * state.
+ * A test tab's subscription to a query, which delivers a new reply when the result changes. After each awaited action
+ * of the test, the last of `replies` reflects the session's current state.
  */
 export class TestFollowed<Reply = any> {
-  /** The replies that have arrived. A test may empty the list. */
+  /** The query's results so far, oldest first. A test may clear this array to check only later ones. */
   readonly replies: Reply[]
   readonly #driver: Driver
   readonly #record: FollowedRecord

@@ -1,4 +1,5 @@
-// What `baton test-engine` sends; see internal/lab/testengine/DESIGN.md.
+// The types of the messages that the child process `baton test-engine` sends to this SDK; see
+// internal/lab/testengine/DESIGN.md.
 import type { Caller } from '../context.js'
 import type { Permission } from '../login.js'
 import type { NodeMessage } from '../protocol.js'
@@ -30,7 +31,10 @@ export interface Stored {
   failed_work: number
 }
 
-/** An event from the test engine that changes a SessionRecord or a TabRecord. */
+/**
+ * An event with which the test engine reports a change in a session or a simulated tab. `Records.apply` records it for
+ * the test to inspect.
+ */
 export type RecordEvent =
   | { type: 'session'; session: string; stored: Stored }
   | { type: 'ended'; session: string }

@@ -16,7 +16,10 @@ export interface TestMessage {
   input: any
 }
 
-/** A signal that a tab has received. `from` is the sender, if the node relayed the signal from a member. */
+/**
+ * A signal (a transient message that is not stored) that a test tab has received. `from` is the sender if the signal
+ * came from another tab, and is absent if the session's own code sent it.
+ */
 export interface TestSignal {
   name: string
   value: any
@@ -39,15 +42,18 @@ export interface TestTask {
   attempts: number
   outputs: number
   checkpoint?: unknown
-  /** The name of the wait or sleep at which the task is suspended. */
+  /** The name that the task gave to the wait or sleep in which it is suspended. Absent if the task is not suspended. */
   waitsFor?: string
   /** When the task's wait or sleep times out, in milliseconds since the start of the cluster. */
   dueMs?: number
-  /** Why the task cannot continue, if the session keeps it as failed work. */
+  /** Set if the task cannot continue, and the session keeps it for an operator to retry. The text gives the reason. */
   held?: string
 }
 
-/** What the engine has reported of one session. A session that is opened again has another record. */
+/**
+ * The stored data, pushes and sent messages of one session, as reported by the test engine. If the session ends and its
+ * id is reused, the new session gets a new record.
+ */
 export class SessionRecord {
   stored: Stored = { state: {}, alarms: [], tasks: [], members: [], failed_work: 0 }
   hasEnded = false
@@ -59,7 +65,7 @@ export class SessionRecord {
   constructor(readonly id: string) {}
 }
 
-/** What the engine has reported of one tab. */
+/** The identity, permission, and received pushes and signals of one simulated browser tab, as reported by the test engine. */
 export class TabRecord {
   /** The tab's session. Undefined until the tab has attached. */
   session: SessionRecord | undefined
@@ -72,7 +78,7 @@ export class TabRecord {
   constructor(readonly number: number) {}
 }
 
-/** What the engine has reported of one stream. */
+/** The messages that a test tab has received on one stream, and whether and why the stream has closed. */
 export class StreamRecord {
   readonly received: unknown[] = []
   isClosed = false
@@ -90,7 +96,7 @@ export class StreamRecord {
   }
 }
 
-/** What the engine has reported of one followed query. */
+/** The replies and the latest error of one query to which a test tab has subscribed with `follow`. */
 export class FollowedRecord {
   readonly replies: unknown[] = []
   hasEnded = false
@@ -104,7 +110,10 @@ export class FollowedRecord {
   }
 }
 
-/** The records of a cluster's sessions, tabs, streams and followed queries. */
+/**
+ * Holds all that the test engine has reported about a cluster's sessions, tabs, streams and query subscriptions, so
+ * that tests can read it synchronously.
+ */
 export class Records {
   /** The sessions that have not ended, by id. */
   readonly sessions = new Map<string, SessionRecord>()
@@ -112,7 +121,7 @@ export class Records {
   readonly #streams: StreamRecord[] = []
   readonly #followed: FollowedRecord[] = []
 
-  /** Returns the record of a session, and adds it if it is missing. */
+  /** Returns the record of what the test engine has reported about the session `id`. Creates a blank record if there is none. */
   session(id: string): SessionRecord {
     if (!this.sessions.has(id)) this.sessions.set(id, new SessionRecord(id))
     return this.sessions.get(id)!

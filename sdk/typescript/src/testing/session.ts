@@ -28,10 +28,11 @@ export class TestApp {
 
   /**
    * Advances virtual time by `ms` milliseconds. Alarms, their retries and ticks run when they are due, and sessions
-   * expire. `advance(0)` runs the alarms that are due now. Rejects if an alarm ends up as failed work.
+   * expire. `advance(0)` runs the alarms that are due now. Rejects if an alarm fails and will not be retried
+   * automatically.
    *
-   * A task whose wait times out continues at that time, with its steps and further waits. No other task starts, but a
-   * running task may time out.
+   * A suspended task resumes when its sleep or wait times out, and a running task may hit its time limit. Other tasks
+   * do not start: use `runTasks` for them.
    */
   async advance(ms: number): Promise<void> {
     if (!(ms >= 0 && ms <= 1e12)) throw new RangeError(`cannot advance by ${ms}: give 0 to 1e12 milliseconds`)
@@ -39,24 +40,28 @@ export class TestApp {
   }
 
   /**
-   * Runs tasks and their `done` handlers until each task has ended, is waiting, or is kept as failed work. A task that
-   * was already failed work gets one more attempt. The test may make calls meanwhile.
+   * Runs the pending tasks and their `done` handlers, until each task has ended, is suspended in a wait or sleep, or is
+   * stuck until an operator retries it. A task that was already stuck gets one more attempt. The test may make calls
+   * meanwhile.
    *
-   * The clock stands still during an attempt. It advances to the next retry as in `advance`, but not to the end of a
-   * wait. Rejects if a `done` handler ends up as failed work.
+   * Virtual time stands still while a task runs. It advances over the delay before a retry, as with `advance`, but not
+   * to the end of a wait or sleep. Rejects if a `done` handler fails and will not be retried automatically.
    */
   runTasks(): Promise<void> {
     return this.#driver.request({ op: 'run_tasks' })
   }
 
-  /** Kills the app, and starts it again. Memory is built from the state, running tasks continue from their checkpoints, and members stay. */
+  /**
+   * Simulates a crash and restart of the app. Each session's `tx.memory` is rebuilt from its stored state, running
+   * tasks continue from their checkpoints, and tabs stay connected.
+   */
   crash(): Promise<void> {
     return this.#driver.replaceApp(this.#driver.app.types, true)
   }
 
   /**
-   * Replaces the app gracefully, as a deploy does. Sessions with members run `saveMemory`, and the new app rebuilds
-   * their memory.
+   * Simulates a deploy: starts a new app, and shuts the old one down gracefully. Sessions with connected members run
+   * their `saveMemory` hook, and the new app rebuilds their `tx.memory`.
    */
   deploy(): Promise<void> {
     return this.#driver.replaceApp(this.#driver.app.types, false)
@@ -100,12 +105,15 @@ export class TestSession<T extends SessionType> extends TestApp {
     return this.#driver.app.memoryOf(this.id)
   }
 
-  /** All pushes and outputs of tasks so far, also the private ones. A test may empty the list. */
+  /**
+   * All that the session has pushed to clients so far, including task output and pushes to a single member or tab. A
+   * test may clear this array to check only later ones.
+   */
   get pushes(): TestPush[] {
     return this.#record.pushes
   }
 
-  /** All messages that the session has sent. A test may empty the list. */
+  /** The messages that this session has sent to other sessions. A test may clear this array to check only later ones. */
   get messages(): TestMessage[] {
     return this.#record.messages
   }
@@ -133,7 +141,10 @@ export class TestSession<T extends SessionType> extends TestApp {
     }))
   }
 
-  /** The number of failed alarms, `done` handlers and returned messages that the session keeps for an operator. */
+  /**
+   * How many failed jobs the session keeps for an operator to retry. These are alarms and tasks' `done` handlers that
+   * have failed for good, and messages to other sessions that came back undelivered or refused.
+   */
   get failedWork(): number {
     return this.#record.stored.failed_work
   }
@@ -155,7 +166,10 @@ export class TestSession<T extends SessionType> extends TestApp {
     }) as any
   }
 
-  /** Runs a call or a query with the rights of a back end, so internal handlers are allowed too. */
+  /**
+   * Runs the call or query handler `name`, and resolves to its reply. The caller counts as a trusted back end, so it
+   * may also run internal handlers, which browsers cannot.
+   */
   call<Name extends keyof Calls<T> & string>(
     name: Name,
     ...[input]: Arguments<Calls<T>[Name], never>
@@ -171,22 +185,26 @@ export class TestSession<T extends SessionType> extends TestApp {
   }
 
   /**
-   * Attaches a new tab with a ticket, as the user `identity` or anonymously. `onJoin` runs if this is the member's
-   * first tab. Fails with `bad_secret` if a login or a message opened the session, because such a session has no
-   * ticket.
+   * Connects a new simulated browser tab as the user `identity`, or anonymously if that is ''. The tab gets access
+   * through a ticket, the token that a back end hands out for a session that it has created. `onJoin` runs if this is
+   * the member's first tab. Fails with `bad_secret` if the session was created by `login` or by another session's
+   * message, because it then has no ticket.
    */
   join(identity = '', options?: { permission?: Permission }): Promise<TestTab<T>> {
     return join(this.#driver, this.id, identity, options?.permission ?? 'call')
   }
 
-  /** Attaches a new tab of a user who has no ticket. It fails with `permission_denied` unless `authorize` admits the user. */
+  /**
+   * Connects a new simulated browser tab as the logged-in user `user`. The session type's `authorize` hook decides on
+   * access, and gets `claims` as the claims of the user's login. Fails with `permission_denied` if the hook refuses.
+   */
   login(user: string, options?: { claims?: Claims }): Promise<TestTab<T>> {
     return login(this.#driver, this.id, user, { claims: options?.claims })
   }
 
   /**
-   * Runs `count` ticks without advancing the clock. Each tick waits for the calls of the previous one. The session must
-   * have a member.
+   * Runs the session's periodic tick handler `count` times, without advancing the clock. The calls that one tick makes
+   * finish before the next tick. Throws a TypeError unless a tab has joined the session.
    */
   async tick(count = 1): Promise<void> {
     for (let i = 0; i < count; i++) {
@@ -198,8 +216,8 @@ export class TestSession<T extends SessionType> extends TestApp {
   }
 
   /**
-   * Retries the session's failed work once, as `baton session retry` does. If some work fails again, rejects with its
-   * error.
+   * Retries the failed jobs that the session keeps for an operator, such as alarms that have run out of retries, as
+   * `baton session retry` does. If a job fails again, rejects with its error.
    */
   retryFailures(): Promise<void> {
     return this.#request('retry')

@@ -8,7 +8,7 @@ import type { StreamRecord } from './records.js'
  * hooks that it triggers have run.
  */
 export class TestStream<Input = any, Output = any> {
-  /** The messages that have arrived. A test may empty the list. */
+  /** The messages that the session has sent on this stream. A test may clear this array to check only later ones. */
   readonly received: Output[]
   readonly #driver: Driver
   readonly #record: StreamRecord
@@ -28,12 +28,15 @@ export class TestStream<Input = any, Output = any> {
     return this.#record.isClosed
   }
 
-  /** Why the stream has closed. It is undefined after a clean end, and after `close`. */
+  /** The error with which the stream has closed. Undefined while it is open, after a normal end, and after the test has called `close`. */
   get error(): BatonError | undefined {
     return this.#record.error
   }
 
-  /** Sends a string as text, bytes as binary, and anything else as JSON. If the hook fails, the stream closes with `error`. */
+  /**
+   * Sends a message to the session: a string as text, bytes as binary, and anything else as JSON. If the session's
+   * handler for the message throws, the stream closes, and the property `error` tells why.
+   */
   async send(message: Input): Promise<void> {
     const { field, content } = toPayload(message)
     const command = { op: 'send_stream', stream: this.#record.number, format: field === 'value' ? undefined : field }
@@ -45,7 +48,7 @@ export class TestStream<Input = any, Output = any> {
     return this.#driver.request({ op: 'end_stream', stream: this.#record.number })
   }
 
-  /** Closes the stream as `cancelled`. */
+  /** Closes the stream from the tab's side, in both directions. The session sees the reason `cancelled`. */
   close(): Promise<void> {
     return this.#driver.request({ op: 'close_stream', stream: this.#record.number })
   }

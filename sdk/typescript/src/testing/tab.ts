@@ -17,9 +17,12 @@ export class TestTab<T extends SessionType> implements Caller {
   readonly id: string
   readonly identity: string
   readonly tab: string
-  /** The pushes that this tab has received. A test may empty the list. */
+  /** The pushes that this tab has received. A test may clear this array to check only later ones. */
   readonly pushes: { topic: string; value: any }[]
-  /** The signals that this tab has received. A test may empty the list. */
+  /**
+   * The signals (transient messages that are not stored) that this tab has received. A test may clear this array to
+   * check only later ones.
+   */
   readonly signals: TestSignal[]
   readonly #driver: Driver
   readonly #session: string
@@ -36,17 +39,26 @@ export class TestTab<T extends SessionType> implements Caller {
     this.#record = record
   }
 
-  /** The tab's current permission. It can change when the user is expelled and `authorize` runs again. */
+  /**
+   * What the tab may currently do in the session, such as `call` or only `listen`. It can change when a handler expels
+   * the user, which makes the `authorize` hook decide on the user's access again.
+   */
   get permission(): Permission {
     return this.#record.permission
   }
 
-  /** False once the tab has left or was dropped, or was expelled and then refused by `authorize`, or the session has ended. */
+  /**
+   * Whether the tab is still connected to the session. False after `leave` or `drop`, after the session has ended, and
+   * after a handler has expelled the user and the `authorize` hook has refused to readmit them.
+   */
   get attached(): boolean {
     return this.#record.isAttached
   }
 
-  /** Runs a call or a query. It fails with `permission_denied` for an internal handler, and if the tab may only listen. */
+  /**
+   * Runs the call or query handler `name` as this tab's user, and resolves to its reply. Fails with `permission_denied`
+   * if the handler is internal (not open to browsers), or if the tab has only the permission `listen`.
+   */
   call<Name extends keyof Calls<T> & string>(
     name: Name,
     ...[input]: Arguments<Calls<T>[Name], never>
@@ -61,7 +73,10 @@ export class TestTab<T extends SessionType> implements Caller {
     return this.#request('query', name, input)
   }
 
-  /** Follows a query, and resolves when its first reply or error has arrived. */
+  /**
+   * Subscribes to the query `name`, so that the tab gets a new reply when the result changes. Resolves to the
+   * subscription once the first reply or error has arrived.
+   */
   async follow<Name extends keyof Queries<T> & string>(
     name: Name,
     ...[input]: Arguments<Queries<T>[Name], never>
@@ -73,8 +88,9 @@ export class TestTab<T extends SessionType> implements Caller {
   }
 
   /**
-   * Sends a signal to its handler, or to the other tabs if the session type relays it. Otherwise fails with
-   * `unknown_method`.
+   * Sends the signal `name`, a transient message that is not stored. Depending on how the session type declares that
+   * name, the signal goes to a handler, or is relayed to the other tabs. Fails with `unknown_method` if the type does
+   * neither.
    */
   sendSignal<Name extends keyof Signals<T> & string>(
     name: Name,
@@ -83,7 +99,7 @@ export class TestTab<T extends SessionType> implements Caller {
     return this.#request('signal', name, value)
   }
 
-  /** Opens a stream. It rejects with the error of the hook `open`. */
+  /** Opens a two-way stream to the session's stream handler `name`. Rejects if that handler's `open` hook throws. */
   async stream<Name extends keyof Streams<T> & string>(
     name: Name,
     ...[argument]: StreamArguments<Streams<T>[Name], never>
@@ -95,8 +111,8 @@ export class TestTab<T extends SessionType> implements Caller {
   }
 
   /**
-   * Disconnects the tab without notifying the session, as if its device went offline. Its streams close as `lost` after
-   * a minute.
+   * Disconnects the tab without notifying the session, as if its device went offline. Its streams close with the reason
+   * `lost` after a minute of virtual time.
    */
   drop(): Promise<void> {
     return this.#request('drop')
@@ -116,7 +132,7 @@ export class TestTab<T extends SessionType> implements Caller {
   }
 }
 
-/** Attaches a tab that has a ticket. */
+/** Connects a new simulated tab to a session, as if a back end had given it a ticket (an access token) for `identity` and `permission`. */
 export function join<T extends SessionType>(
   driver: Driver,
   session: string,
@@ -126,7 +142,10 @@ export function join<T extends SessionType>(
   return attach(driver, session, { op: 'join', identity, permission })
 }
 
-/** Attaches a tab of a user who has no ticket. */
+/**
+ * Connects a new simulated tab to a session as the logged-in user `user`. The session type's `authorize` hook decides
+ * whether the user gets access.
+ */
 export function login<T extends SessionType>(
   driver: Driver,
   session: string,

@@ -16,8 +16,9 @@ const erasureDelayMs = (bytes: number) => Math.min(10_000 + Math.ceil(bytes / 4)
 export const erasureAlarm = { key: 'erase' }
 
 /**
- * Stores and pushes a change that is already applied to the in-memory document. With `upload`, the uploaded blob is
- * stored as it is.
+ * Stores a change that is already applied to the in-memory document, and notifies pages. `upload` is set if the change
+ * arrived as a large update in pieces. Those stored pieces then become part of the document, instead of being written
+ * again.
  */
 export function storeChange(tx: DocTx, change: Change, upload?: { draft: Draft; update: Uint8Array }): void {
   const hasDebris = upload !== undefined && upload.update.length > change.update.length
@@ -28,8 +29,9 @@ export function storeChange(tx: DocTx, change: Change, upload?: { draft: Draft; 
 }
 
 /**
- * Updates the document's size estimate, and schedules erasure and `onChange`. Call it before the change is stored and
- * pushed. `hasDebris` means that the stored update has redundant or deleted content besides the change.
+ * Updates the document's size estimate, and schedules the `onChange` hook and the erasure of deleted content from
+ * storage. Call it before the change is stored and pushed. `hasDebris` means that the stored update has redundant or
+ * deleted content besides the change.
  */
 export function noteChange(tx: DocTx, change: Change, hasDebris = false): void {
   const replica = tx.memory,
@@ -69,7 +71,8 @@ export async function runOnChange(tx: DocTx): Promise<void> {
   tx.state.yChangeAt = 0
   try {
     await replica.rules.onChange?.(tx)
-    // Using `tx.memory` invalidates the replicas in other apps, which still assume that the alarm is set.
+    // Accessing `tx.memory` marks the in-memory document as changed, so other app processes discard their cached
+    // copies. Those copies still record that `onChange` is scheduled, and would not schedule it again.
     void tx.memory
   } finally {
     replica.isChangeAnnounced = false

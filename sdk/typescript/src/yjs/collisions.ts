@@ -26,8 +26,9 @@ const originAt = ({ id, origin }: Y.Item, clock: number) =>
   clock > id.clock ? Y.createID(id.client, clock - 1) : origin
 
 /**
- * Reports whether two items differ where their clock ranges overlap. `theirs` comes from a decoded update, so it names
- * its parent only if it has no neighbour.
+ * Reports whether two Yjs items of the same client differ in content or position where their clock ranges overlap.
+ * `ours` is in `doc`. `theirs` comes from a decoded update, in which an item's parent is only present if the item has
+ * no neighbour.
  */
 function differ(doc: Y.Doc, ours: Y.Item, theirs: Y.Item): boolean {
   const from = Math.max(ours.id.clock, theirs.id.clock)

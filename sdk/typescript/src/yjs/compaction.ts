@@ -14,27 +14,32 @@ import {
   writePieces,
 } from './storage.js'
 
-/** How many bytes one step of a compaction writes. An edit waits for at most one step. */
+/**
+ * How many bytes one step of a compaction writes. Each step is one transaction, so this bounds how long a compaction
+ * delays a user's edit.
+ */
 const stepBytes = 4 * pieceBytes
 
 /**
- * How often a compaction may begin before it gives up. It begins again whenever the app loses the in-memory document
- * between two steps, which must not go on for ever. The next `fold` starts a new compaction.
+ * The limit on attempts at one compaction. A compaction restarts whenever the app loses the in-memory document between
+ * two steps, which must not go on for ever. After it has given up, later edits trigger a new one.
  */
 const attemptsMax = 3
 
 /**
- * Runs one step of a compaction, and sets the alarm for the next step. The first step merges the recent updates (the
- * tail) into a blob. The following steps encode and write the whole document, and only the last step changes what
- * readers see. Edits made meanwhile go to the tail and to later blobs, which are kept. If the app loses the in-memory
- * document, the compaction starts over.
+ * Runs one step of a compaction, which rewrites a document's stored updates (blobs) as a single one, and sets the alarm
+ * for the next step. The first step merges the recent updates (the tail) into a blob. The following steps encode and
+ * write the whole document, and only the last step changes what readers see. Edits made meanwhile go to the tail and to
+ * later blobs, which are kept. If the app loses the in-memory document, the compaction starts over.
  */
 export function compact(tx: DocTx): void {
   const replica = tx.peekMemory(),
     { state } = tx
   if (!state.yCompaction) {
     prepare(tx)
-    // End the step here: `fold` changes the memory, and all that such a step writes counts towards the memory's size.
+    // If `fold` has merged recent updates, continue in a new transaction. `fold` modifies `tx.memory`, and all bytes
+    // that such a transaction writes are added to the estimated size of that memory. Writing the document here would
+    // inflate the estimate.
     if (fold(tx)) return tx.setAlarm('yjs.compact', { afterMs: 0 })
   }
   if (state.yCompaction!.id !== replica.snapshot?.id) begin(tx)
@@ -42,8 +47,9 @@ export function compact(tx: DocTx): void {
   if (!draft) return
   const { bytes, upload } = replica.snapshot!
   const isTooLarge = draft.bytes + storedBytes(tx) - bytesOf(state.yBlobs.slice(0, draft.replaces)) > storedBytesMax
-  // Give up on the upload if blobs were added meanwhile. A reader that has one of them does not reread the first blob,
-  // and would miss the upload in it.
+  // This compaction also merges an uploaded update into the document's first blob. Cancel it if the result is too
+  // large, or if other blobs were appended meanwhile: a page that has read one of those never rereads the first blob,
+  // and would miss the update.
   if (upload && (isTooLarge || state.yBlobs.length > draft.replaces)) {
     discard(tx, draft)
     return end(tx)
@@ -108,7 +114,8 @@ function applyUpload(tx: DocTx, upload: Uint8Array, blob: Uint8Array): void {
 function end(tx: DocTx): void {
   tx.state.yCompaction = null
   tx.peekMemory().snapshot = undefined
-  // Set the erasure alarm again: it may have fired meanwhile, and only run a step of this compaction.
+  // Set the alarm that erases deleted content again. It shares its handler with compaction steps, so if it fired during
+  // this compaction, it only ran a step instead of starting a new compaction.
   if (tx.state.yEraseAt) setErasureAlarm(tx)
   compactIfDue(tx)
 }

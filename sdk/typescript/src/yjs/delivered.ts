@@ -26,7 +26,7 @@ export class Delivered {
     return this.#clocks.get(client) ?? 0
   }
 
-  /** Reports whether the session has all of an update. */
+  /** Reports whether all insertions and deletions in `update` are known to be stored in the session. */
   has(update: Uint8Array): boolean {
     const { structs, ds } = Y.decodeUpdate(update)
     if (structs.some(({ id, length }) => id.clock + length > this.clockOf(id.client))) return false
@@ -36,7 +36,7 @@ export class Delivered {
     )
   }
 
-  /** Returns an update without the insertions that the session has. */
+  /** Returns `update` without the insertions that are known to be stored in the session. */
   subtractFrom(update: Uint8Array): Uint8Array {
     return Y.diffUpdate(update, Y.encodeStateVector(this.#clocks))
   }

@@ -25,7 +25,8 @@ export function edit(tx: DocTx, work: (doc: Y.Doc) => unknown): Promise<void> {
   try {
     return Promise.resolve(editOrRollBack(tx, work))
   } catch (thrown) {
-    // Mark the error, so that an unhandled rejection after a forgotten `await` does not end the app.
+    // `runHasEnded` tags the error so that the SDK does not let it crash the process as an unhandled rejection, in case
+    // the handler has forgotten to await `editYDoc`.
     return Promise.reject(thrown instanceof Error ? runHasEnded(thrown) : thrown)
   } finally {
     isEditing = false
@@ -73,7 +74,8 @@ function replicaOf(tx: DocTx): Replica {
 
 function refuseAsync(result: unknown): void {
   if (!(result instanceof Promise)) return
-  // The async function will reject if it changes the document later. Ignore that rejection.
+  // The async function passed to `editYDoc` keeps running, and rejects if it changes the document later. Ignore that
+  // rejection, because the TypeError below already reports the mistake.
   result.catch(() => {})
   throw new TypeError('the function of editYDoc must not be async: await what you need first')
 }

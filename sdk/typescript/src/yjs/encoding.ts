@@ -12,8 +12,9 @@ export function referencesOf(struct: Y.AbstractStruct): Y.ID[] {
 }
 
 /**
- * Encodes structs and deletions as one update. Each of `runs` has consecutive structs of one client, and is written
- * from that client's clock in `from`, or whole if `from` has none.
+ * Encodes Yjs structs and the deletions `ds` as one update. Each element of `runs` holds consecutive structs of one
+ * client. `from` maps a client id to the clock at which its encoding starts. For a client that is not in `from`, the
+ * whole run is encoded.
  */
 function encodeUpdate(
   runs: readonly (readonly Struct[])[],

@@ -1,4 +1,5 @@
-// A provider does not import the client, so it knows a BatonError only by its fields.
+// Helpers that recognize and create errors by the fields of a BatonError. They avoid the class itself, because the Yjs
+// provider must not import the client's code at run time.
 import type { BatonError } from '../client.js'
 
 export const codeOf = (error: unknown): string => String((error as BatonError | undefined)?.code)

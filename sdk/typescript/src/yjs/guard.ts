@@ -18,8 +18,8 @@ export interface Decoded {
 }
 
 /**
- * Decodes an update, and changes nothing. It throws `invalid_update`, or `missing_updates` if the update builds on something that
- * the document lacks.
+ * Decodes and validates an update without applying it to `doc`. Throws `invalid_update` if it is malformed, or
+ * `missing_updates` if it depends on changes that `doc` lacks.
  */
 export function inspect(doc: Y.Doc, update: Uint8Array): Decoded {
   const { structs, ds } = decodeWhole(update)
@@ -98,7 +98,8 @@ function simulate(doc: Y.Doc, structs: Struct[]): (client: number) => number {
   for (const struct of structs.toReversed())
     unplaced.get(struct.id.client)?.push(struct) ?? unplaced.set(struct.id.client, [struct])
 
-  // The clients that have an id on the stack `goals`. Needing one of them again means a cycle.
+  // The Yjs clients whose next struct is waiting for a dependency in the depth-first search below. A dependency on a
+  // missing struct of one of these clients means a cycle.
   const waiting = new Set<number>()
   for (const { id, length } of structs) {
     for (let goals = [Y.createID(id.client, id.clock + length - 1)], goal; (goal = goals.at(-1));) {
@@ -119,15 +120,18 @@ function simulate(doc: Y.Doc, structs: Struct[]): (client: number) => number {
   return clockOf
 }
 
-/** Applies an update that has passed `inspect`. If it throws, the document must not be used again. */
+/**
+ * Applies an update that `inspect` has validated and decoded into `structs`. If this function throws, `doc` may be
+ * partly changed, and must be discarded.
+ */
 export function apply(doc: Y.Doc, update: Uint8Array, structs: Struct[]): void {
   Y.applyUpdate(doc, update)
   checkApplied(doc, structs)
 }
 
 /**
- * Runs the checks that are only possible after an update was applied: nothing is pending, and no type is nested too
- * deeply.
+ * Runs the checks that are only possible after an update was applied: Yjs has integrated all of it, and no shared type
+ * is nested too deeply.
  */
 export function checkApplied(doc: Y.Doc, structs: readonly Struct[]): void {
   if (doc.store.pendingStructs || doc.store.pendingDs) throw invalid('a part of it has no place in the document')
@@ -149,14 +153,17 @@ const sandbox: { work?: (() => unknown) | undefined } = createContext({}),
   callWork = new Script('work()')
 
 /**
- * Returns the time limit for processing an update. Enforcing a limit costs a thread, so a tiny update such as a key
- * press gets none: it has only a few structs.
+ * Returns the time limit for processing an update, or undefined for no limit. Node.js starts a thread to enforce a
+ * limit, which is not worthwhile for a tiny update such as a key press.
  */
 export function timeLimitMs(update: Uint8Array): number | undefined {
   return update.length <= 64 ? undefined : Math.ceil(1000 + (400 * update.length) / 2 ** 20)
 }
 
-/** Runs synchronous work on an update, and stops it after `timeoutMs` with `update_too_slow`. All its errors become AppErrors. */
+/**
+ * Runs `work`, which synchronously decodes or applies an untrusted update. Interrupts it with `update_too_slow` after
+ * `timeoutMs`, unless that is undefined. Any exception other than an AppError is rethrown as `invalid_update`.
+ */
 export function confine<T>(timeoutMs: number | undefined, work: () => T): T {
   try {
     sandbox.work = work

@@ -6,25 +6,31 @@ import { Transfer } from './transfer.js'
 
 export interface ImportOptions {
   /**
-   * The version of the editor's schema that the update uses. It must be at least the type's `minSchemaVersion`. The
-   * default is 0.
+   * The version of the editor's schema that the update uses. It must be at least the `minSchemaVersion` given to
+   * `defineYDoc`. The default is 0.
    */
   schemaVersion?: number
-  /** Stops the import after the piece that is being sent. If that is the last piece, the import still succeeds. */
+  /**
+   * Aborts the import. A large update is sent in pieces, and the abort takes effect after the current piece. If that is
+   * the last one, the import still succeeds.
+   */
   signal?: AbortSignal
 }
 
 /**
- * How long an import retries while the document is busy. Abandoned uploads of other imports expire within this time.
+ * How long an import retries while the session cannot accept the update, as when too many uploads are in progress.
+ * Abandoned uploads of other imports expire within this time.
  */
 const patienceMs = 300_000
 
 /**
- * Merges an update of any size, such as the result of `Y.encodeStateAsUpdate`, into the document of a session. The update takes
- * effect as a whole or not at all. After any failure, repeat the import with the same bytes: they take effect once.
+ * Merges an update of any size, such as the result of `Y.encodeStateAsUpdate`, into the document of a session. The
+ * update takes effect as a whole or not at all. After any failure, repeat the import with the same bytes: they take
+ * effect once.
  *
- * It rejects with the errors of `Session.call`. Their `appCode` may be `document_full`, `invalid_update`, `missing_updates`,
- * `update_too_slow` or `schema_outdated`, or `document_busy` if the document has had no room for five minutes.
+ * It rejects with the errors of `Session.call`. Their `appCode` may be `document_full`, `invalid_update`,
+ * `missing_updates`, `update_too_slow` or `schema_outdated`, or `document_busy` if the document was too busy with other
+ * uploads or a compaction to accept the update for five minutes.
  */
 export async function importYDoc<T extends AnyType>(
   session: Session<T>,

@@ -7,8 +7,9 @@ import type { Replica } from './replica.js'
 export const documentBytesMax = 10 << 20
 
 /**
- * Returns the size limit in bytes for a change. A change without content may exceed `maxBytes` by a tenth (at least 64
- * KiB), because an insertion that was refused and undone still leaves a tombstone to save.
+ * Returns how large the document may be after a change, in bytes. If the change inserts no content (`hasContent` is
+ * false), the document may exceed `maxBytes` by a tenth (at least 64 KiB), because an insertion that was refused and
+ * undone still leaves a tombstone to save.
  */
 export function limitOf({ rules: { maxBytes } }: Replica, hasContent: boolean): number {
   return hasContent ? maxBytes : maxBytes + Math.max(maxBytes / 10, 64 << 10)

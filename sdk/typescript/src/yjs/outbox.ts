@@ -7,7 +7,10 @@ const updatesMax = 200
 
 /** Holds the changes of a page's document until they are saved. Changes are numbered from 1. */
 export class Outbox {
-  /** The unsaved updates, oldest first. `number` is the number of the last change in each update. */
+  /**
+   * The unsaved updates, oldest first. Local changes are numbered consecutively, and `number` identifies the last one
+   * that an update contains.
+   */
   #entries: { update: Uint8Array; number: number }[] = []
   #last = 0
   #waiters: { number: number; resolve(): void; reject(error: unknown): void }[] = []
@@ -67,7 +70,10 @@ export class Outbox {
     this.confirmIfIn(stored)
   }
 
-  /** Marks the changes as saved if the session already has all of them, even if another page sent them. */
+  /**
+   * Empties the outbox if all its changes are in `stored`, the record of what the session is known to have. Another
+   * page may have sent the same changes.
+   */
   confirmIfIn(stored: Delivered): void {
     if (this.#entries.every(entry => stored.has(entry.update))) this.confirm(this.#last)
   }

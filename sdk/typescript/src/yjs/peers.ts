@@ -7,7 +7,7 @@ export interface Shown {
   state: Record<string, unknown>
 }
 
-/** The largest client id that Yjs generates. Substitute ids start above it. */
+/** The largest client id that Yjs generates. Tabs that claim the same client id are shown under substitute ids above this value. */
 const clientIDMax = 2 ** 32 - 1
 
 /**
@@ -80,7 +80,10 @@ function hasState(presence: Presence<any>): presence is Presence<Shown> {
   )
 }
 
-/** Returns a text by which two states can be compared. The state of another client may contain a bigint. */
+/**
+ * Serializes an awareness state, so that changes can be detected by comparing strings. Handles bigints, which another
+ * client's state may contain, and at which plain JSON.stringify throws.
+ */
 function fingerprint(state: unknown): string {
   return JSON.stringify(state, (_, part) => (typeof part === 'bigint' ? { bigint: String(part) } : part))
 }

@@ -1,8 +1,8 @@
 import { pause } from './pause.js'
 
 /**
- * How many documents may share a client's WebSocket. Each takes three of its 480 streams, and the page's other sessions
- * need some too.
+ * How many documents may sync over one client's WebSocket. The connection multiplexes at most 480 streams. Each
+ * document takes three, and the rest is left for the page's other sessions.
  */
 const placesMax = 128
 
@@ -18,8 +18,8 @@ const requestsMax = 4
 const all = new WeakMap<object, Places>()
 
 /**
- * Hands out the limited slots (places) on a client's WebSocket to its providers. Providers without a slot take turns
- * polling over HTTP.
+ * Limits how many Yjs documents sync over one client's WebSocket at a time. Each such document holds one of `placesMax`
+ * places. The other documents poll over HTTP, and this class throttles their requests.
  */
 export class Places {
   #taken = 0
@@ -35,14 +35,20 @@ export class Places {
     return this.#taken < placesMax
   }
 
-  /** Takes a slot on the WebSocket. Returns a function that releases the slot, or undefined if none is free. */
+  /**
+   * Reserves capacity for one more document to sync over the client's WebSocket. Returns a function that releases the
+   * reservation, or undefined if `placesMax` documents already use the WebSocket.
+   */
   take(): (() => void) | undefined {
     if (!this.hasFree) return undefined
     this.#taken++
     return () => void this.#taken--
   }
 
-  /** Waits until the caller may poll, at least `turnMs` after the previous caller. Throws if the signal aborts. */
+  /**
+   * Waits until a document may send its next HTTP poll, so that the polls of one client are at least `turnMs`
+   * milliseconds apart. Throws if the signal aborts.
+   */
   async waitForTurn(signal: AbortSignal): Promise<void> {
     const now = performance.now()
     this.#lastTurnAt = Math.max(now, this.#lastTurnAt + turnMs)

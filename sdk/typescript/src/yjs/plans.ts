@@ -11,14 +11,16 @@ export function setUploadAlarm(tx: DocTx, upload: Upload): void {
 }
 
 /**
- * Sets the alarms for the scheduled work in the state again, in case a restore has dropped them. Every write calls this
- * function, but it acts only once for each Replica. A restored session gets a new Replica.
+ * Sets the alarms for the background work recorded in the document's state, such as a compaction, in case a restore
+ * from a backup has dropped them. Every write calls this function, but it acts only once after each load of the
+ * document into memory. A restore always causes a new load.
  */
 export function resumePlans(tx: DocTx): void {
   const replica = tx.peekMemory(),
     { state } = tx
   if (replica.hasResumedPlans) return
-  // After a use of `tx.memory`, a failed commit drops the replica, and with it the flag below.
+  // Access `tx.memory`, so that the in-memory document is discarded if this transaction fails to commit. Otherwise its
+  // flag `hasResumedPlans` would stay true although no alarm was set.
   if (dueTimesOf(state).length > 0) void tx.memory
   replica.hasResumedPlans = true
   for (const upload of state.yUploads) setUploadAlarm(tx, upload)
@@ -28,7 +30,7 @@ export function resumePlans(tx: DocTx): void {
   if (state.yChangeAt) setChangeAlarm(tx)
 }
 
-/** Reports whether planned work should have run by now. */
+/** Reports whether any background work recorded in the document's state, such as a compaction or `onChange`, is due or overdue. */
 export const hasDueWork = (state: DocView['state']): boolean => dueTimesOf(state).some(time => time <= Date.now())
 
 function dueTimesOf({ yUploads, yCompaction, yGarbage, yEraseAt, yChangeAt }: DocView['state']): number[] {

@@ -1,4 +1,5 @@
-// What a provider and a document's handlers exchange. All updates are in Yjs's format V1, as base64.
+// The messages between a BatonProvider in the browser and the handlers of a document's session. All updates are in
+// Yjs's format V1, as base64.
 
 /** An update beyond this size is sent and stored in pieces of this size. */
 export const pieceBytes = 256 << 10
@@ -9,13 +10,19 @@ export const pieceBytes = 256 << 10
  */
 export const topic = 'yjs'
 
-/** A reader's position in the stored document: the next piece to read. The reader has all earlier pieces and blobs. */
+/**
+ * A reader's position in a stored document, which is a series of large updates (blobs), each split into pieces. `blob`
+ * is a blob's id, and `piece` is the index of the next piece to read from it.
+ */
 export interface Cursor {
   blob: string
   piece: number
 }
 
-/** The input of the query `yjs.read`. With `isProbe`, the reply has none of the document's content. */
+/**
+ * The input of the query `yjs.read`: the position to read from, by default the document's beginning. With `isProbe`,
+ * the reply has no content, which lets a page poll cheaply for the id of the latest push.
+ */
 export interface ReadRequest extends Partial<Cursor> {
   isProbe?: true
 }
@@ -25,14 +32,15 @@ export interface Terms {
   minSchemaVersion: number
   keepsDeleted: boolean
   /**
-   * Asks the page to send a write. Scheduled work is overdue, so its alarm may have been lost, and a write sets the
-   * alarm again.
+   * Asks the page to send an empty update. Background work such as a compaction is overdue, so a restore may have
+   * dropped its alarm. A query cannot set that alarm again, but any write does.
    */
   wantsWrite?: true
 }
 
 /**
- * One reply of `yjs.read`, with a part of the document. Only the last part has `tail`, the updates after the last blob.
+ * One reply of the paginated query `yjs.read`. `pieces` are pieces of the document's large stored updates (blobs).
+ * `tail` holds the small recent updates that follow them, and is present only in the final reply.
  */
 export interface Part extends Terms {
   pieces: (Cursor & { isLast: boolean; data: string })[]
@@ -40,7 +48,8 @@ export interface Part extends Terms {
 }
 
 /**
- * The input of the call `yjs.write`: an update of up to `pieceBytes`, as base64. A plain string means schema version 0.
+ * The input of the call `yjs.write`: a Yjs update of up to `pieceBytes` bytes, as base64, and the version of the
+ * editor's schema that produced it. A plain string is the update alone, and implies version 0.
  */
 export type Write = string | { update: string; schemaVersion: number }
 

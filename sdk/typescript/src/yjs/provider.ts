@@ -1,4 +1,5 @@
-// The page's side of a Yjs document. It does not import the client itself, so it also works with /baton.js.
+// Syncs a Y.Doc in the browser with a Baton session. This module imports only types from the Baton client, so it also
+// works with the copy of the client that a node serves at /baton.js.
 import { Awareness } from 'y-protocols/awareness'
 import * as Y from 'yjs'
 import type { AnyType, BatonError, Client, Session } from '../client.js'
@@ -24,7 +25,10 @@ export interface ProviderEvents {
   synced(synced: boolean): void
   saved(saved: boolean): void
   readOnly(readOnly: boolean): void
-  /** The property `outdated` has become true. Ask the user to reload. */
+  /**
+   * Is emitted when the page's `schemaVersion` turns out to be lower than the document requires, so that the page can
+   * no longer write. Ask the user to reload.
+   */
   outdated(): void
   /** Reports an error, usually a BatonError. The provider retries, unless it is now `disconnected` or `readOnly`. */
   error(error: Error & { code?: string; appCode?: string | undefined }): void
@@ -34,11 +38,11 @@ export interface ProviderOptions {
   /** The Awareness to use. By default the provider creates one, and destroys it in `destroy`. */
   awareness?: Awareness
   /**
-   * If true, the provider creates the session if its id does not exist, even if it was deleted earlier. A provider that
-   * has seen its session or its access end does not create the session again.
+   * If true, the provider creates the session if none has this id, even if one was deleted earlier. If the session ends
+   * or the user loses access while this provider is in use, reconnecting does not create the session again.
    */
   open?: boolean
-  /** With false, the provider waits for `connect()`. */
+  /** Whether the constructor connects at once. The default is true. With false, call `connect()` yourself. */
   connect?: boolean
   /** The version of the editor's schema: a whole number, by default 0. The page may write unless the app's `minSchemaVersion` is higher. */
   schemaVersion?: number
@@ -49,12 +53,15 @@ const finalCodes =
   /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|logged_out|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
 
 /**
- * A provider without a slot on the WebSocket waits `pollMs` between polls. Every `probeRounds` polls, it also checks
- * whether the user may write.
+ * If the client's WebSocket cannot carry another document, the provider polls over HTTP instead, every `pollMs`
+ * milliseconds. Every `probeRounds` polls, it also checks whether the user may write.
  */
 const pollMs = 1000,
   probeRounds = 10
-/** How long the provider polls over HTTP after a node has refused it a slot on the WebSocket. */
+/**
+ * How long the provider polls over HTTP before it tries the WebSocket again, after a node has refused to add the
+ * session to that connection because of a limit.
+ */
 const noPlaceMs = 60_000
 
 const emptyUpdate = new Uint8Array(2)
@@ -77,7 +84,10 @@ export class BatonProvider<T extends AnyType = AnyType> {
   #session: Session<Protocol>
   /** Created by `connect`, and aborted by `disconnect`. Undefined while the provider is disconnected. */
   #connection: AbortController | undefined
-  /** Aborts the present attempt to follow the document. */
+  /**
+   * Aborts the current attempt to load the document and receive its changes. Unless the provider is disconnected, a new
+   * attempt follows.
+   */
   #following: AbortController | undefined
   /**
    * How far the page has read the stored document and its pushes. If undefined, the next sync reads the whole document,
@@ -88,8 +98,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
   /** True while the running Yjs transaction applies only updates from the session, which need not be sent back. */
   #isPureDelivery = false
   /**
-   * The error, once the page and the session turn out to have different edits under the same ids. The document can then
-   * never be saved.
+   * Holds an error once the page and the session turn out to have different edits under the same Yjs client id and
+   * clock. This Y.Doc can then never be saved.
    */
   #collision: unknown
   #isSynced = false
@@ -112,8 +122,9 @@ export class BatonProvider<T extends AnyType = AnyType> {
   #end: unknown
 
   /**
-   * `session` is the id of a session, for a client with credentials, or else a ticket. It throws a TypeError for a client with an
-   * API token.
+   * Creates a provider that syncs `doc` with a session. `session` is either the session's id, if `client` has a user's
+   * credentials, or a ticket: a string from your back end that grants access to that one session. Throws a TypeError if
+   * `client` uses an API token, which is meant for back ends.
    */
   constructor(
     client: Client,
@@ -188,8 +199,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Whether the page may not write, because it has only the permission `listen` or is `outdated`. Valid once `synced`
-   * is true.
+   * Whether the page may not write, because the user has only the read permission `listen`, or the page's
+   * `schemaVersion` is too old. Only meaningful once `synced` is true.
    */
   get readOnly(): boolean {
     return (this.#outdated ?? this.#denial) !== undefined
@@ -204,8 +215,9 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Resolves when all changes up to now are committed, however long the page is offline. It rejects if the page may not write,
-   * if its access ends, at `destroy`, and if a subdocument has changes and no provider.
+   * Resolves when all local changes made so far are committed, however long the page is offline. Rejects if they cannot
+   * be saved: the page is read-only, the user loses access, the provider is destroyed, or a changed subdocument has no
+   * provider of its own.
    */
   async whenSaved(): Promise<void> {
     if (this.#collision) throw this.#collision
@@ -214,7 +226,10 @@ export class BatonProvider<T extends AnyType = AnyType> {
     await Promise.all([this.#outbox.wait(), this.#subdocs.whenSaved()])
   }
 
-  /** Returns the user of another tab in `awareness`, as the node has verified it. It is empty for an anonymous tab. */
+  /**
+   * Returns the server-verified user identity of the tab whose state `awareness` holds under `clientID`. Returns '' if
+   * that tab is anonymous, and undefined if no other tab has this client id.
+   */
   identityOf(clientID: number): string | undefined {
     return this.#peers.identityOf(clientID)
   }
@@ -236,8 +251,9 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Connects to the session. If the session or the access has ended before, the provider takes a new handle, but does
-   * not create the session.
+   * Starts syncing the document, unless the provider is already connected. It can also be called to try again after the
+   * session has ended or the user has lost access, but then never creates a missing session, even with the option
+   * `open`.
    */
   connect(): void {
     if (this.#isDestroyed) throw new TypeError('the provider was destroyed: create another')
@@ -256,7 +272,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#report()
   }
 
-  /** Leaves the session. The document stays editable, and `connect` merges its changes. */
+  /** Stops syncing. The document stays editable, and the next `connect` sends the edits made meanwhile. */
   disconnect(): void {
     if (!this.#connection) return
     this.#connection.abort()
@@ -294,7 +310,10 @@ export class BatonProvider<T extends AnyType = AnyType> {
     else this.#isUnloaded = true
   }
 
-  /** Sends the outbox once, over HTTP, because the provider leaves the WebSocket. If that fails, `saved` stays false. */
+  /**
+   * Makes a last attempt to send the unsaved changes when the provider is destroyed. It uses HTTP, because the provider
+   * is giving up its use of the WebSocket. If the attempt fails, `saved` stays false.
+   */
   async #sendLast(): Promise<void> {
     const { update, number } = this.#outbox.peek()
     const transfer = new Transfer(this.#session, this.#schemaVersion, this.#places)
@@ -321,15 +340,17 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Loads the document and applies incoming changes, until the signal aborts or the provider must reconnect, as when it
-   * can stop polling.
+   * Loads the document and applies incoming changes, over the WebSocket if that can carry another document, and
+   * otherwise by HTTP polling. Ends when the signal aborts or the sync must restart, for example to switch from polling
+   * to the WebSocket.
    */
   async #follow(signal: AbortSignal): Promise<void> {
     const release = this.#places.take()
     if (!release) return this.#poll(signal, 0)
     let leave
     try {
-      // This join stays pending for a read-only user, who then becomes a member as soon as the permission allows it.
+      // Ask to join the session, without waiting for the outcome. A read-only user cannot join, but the request stays
+      // active, and succeeds as soon as the user gains the permission to write.
       leave = await this.#session.join({ signal, wait: false })
       if (await this.#attach(signal)) return await this.#listen(signal)
     } finally {
@@ -340,18 +361,20 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Joins the session as a member, which keeps the document in the app's memory. Resolves to false if the WebSocket has
-   * no room for the session.
+   * Joins the session as a member, which keeps the document in the app's memory. Resolves to false if a limit or quota
+   * keeps the node from adding the session to the client's WebSocket.
    */
   async #attach(signal: AbortSignal): Promise<boolean> {
     let denial
     try {
       const leave = await this.#session.join({ signal })
-      // The page stays a member through the join in `#follow`.
+      // This second join only served to learn the outcome, so release it. `#follow` holds another join, which keeps the
+      // page a member of the session.
       void leave()
     } catch (error) {
       if (['connection_full', 'quota_exceeded'].includes(codeOf(error))) return false
-      // `too_many` means that the session has no room for another member. Calls then go over HTTP.
+      // Two refusals of the join are not fatal. `permission_denied` makes the page read-only. `too_many` means that the
+      // session has reached its limit of members, and the page's writes then go over HTTP.
       if (codeOf(error) === 'permission_denied') denial = error
       else if (codeOf(error) !== 'too_many') throw error
     }
@@ -389,9 +412,9 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Polls for changes over HTTP, for at least `minMs` and until a slot on the WebSocket is free. An event stream for
-   * each document would use up the six connections that a browser has to a host over HTTP/1.1, and block all other
-   * requests.
+   * Polls for changes over HTTP, for at least `minMs` and until the client's WebSocket can carry another document.
+   * Server-sent events are no alternative: a stream for each document would use up the six connections that a browser
+   * has to a host over HTTP/1.1, and block all other requests.
    */
   async #poll(signal: AbortSignal, minMs: number): Promise<void> {
     const until = Date.now() + minMs
@@ -450,14 +473,15 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (!this.#position) this.#delivered = new Delivered()
     this.#receive(updates)
     if (mustReconcile) this.#outbox.reconcile(this.#delivered)
-    // The empty write makes the session set its alarms again. If it fails, the next write has the same effect.
+    // `wantsWrite` means that the session's background work is overdue, as when a restore has dropped its alarms. Any
+    // write sets them again, so send an empty update. A failure is ignored, because the next edit has the same effect.
     if (wantsWrite && !this.#position && !this.readOnly) this.#transfer.send(emptyUpdate, signal).catch(() => {})
     return Object.assign((this.#position ??= { cursor, lastPush }), { cursor })
   }
 
   /**
-   * Applies updates from the session to the document. Yjs then also applies pending updates that depended on them, and
-   * those may come from another source.
+   * Applies updates from the session to the document. This can also make Yjs apply updates from another source, such as
+   * local storage, that were waiting for these. Such updates must still be sent to the session.
    */
   #receive(updates: readonly Uint8Array[]): void {
     const { doc } = this
@@ -496,8 +520,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Marks the page as outdated, so that it stops writing. This is permanent, because the editor may have deleted
-   * content that its schema does not know.
+   * Makes the page read-only because its `schemaVersion` is too old, and emits `error`. This is permanent, because the
+   * old editor may have deleted content that it does not understand, and those deletions must never be saved.
    */
   #outdate(error: unknown): void {
     if (this.#outdated) return
@@ -543,18 +567,19 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   readonly #afterTransaction = (transaction: Y.Transaction): void => {
-    // After a remote change, Yjs deletes redundant formatting marks. On a read-only page, that edit could never be
-    // saved.
+    // After a remote change, Yjs deletes redundant formatting marks. Turn that off on a read-only page, where such an
+    // edit could never be saved.
     if (this.readOnly) transaction._needFormattingCleanup = false
     if (this.#isSynced || transaction.origin === this || !this.#outbox.isEmpty || !holdsBack(this.doc)) return
-    // Yjs has a pending update that the next sync may apply. Until then, this placeholder keeps `saved` false.
+    // Yjs holds an update that it cannot apply until the next sync delivers its dependencies. That update may be
+    // unsaved, so queue an empty one to keep `saved` false until then.
     this.#outbox.add(emptyUpdate)
     this.#report()
   }
 
   /**
-   * Returns the abort signal for sending the outbox, or undefined if the page must not send now. Each edit of a
-   * read-only user is tried once, because the user may have gained the permission to write.
+   * Returns the abort signal for sending the unsaved changes, or undefined if the page must not send now. Each edit of
+   * a read-only user is tried once, because the user may have gained the permission to write.
    */
   #permitSending(): AbortSignal | undefined {
     if (!this.#isSynced || this.#outdated || (this.#denial && !this.#hasUntriedEdit)) return undefined
@@ -593,22 +618,24 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /**
-   * Emits an error of a presence update, except for lack of room or the end of the access. The loop that reads pushes
-   * reports the latter.
+   * Emits `error` for a failure to publish this tab's awareness state. Two kinds of failure are skipped: a full session
+   * or connection, which does not stop the sync, and the end of the session or of the user's access, which
+   * `#stayConnected` reports.
    */
   #onFailedPresence(error: unknown): void {
     if (!finalCodes.test(codeOf(error)) && !['too_many', 'connection_full'].includes(codeOf(error)))
       this.#emit('error', error)
   }
 
-  /** Emits the events of the properties that have changed. */
+  /** Emits an event for each of `status`, `saved`, `readOnly` and `synced` whose value has changed since it was last emitted. */
   #report(): void {
     const reported = this.#reported
     if (reported.status !== this.status) this.#emit('status', { status: (reported.status = this.status) })
     if (reported.saved !== this.saved) {
       this.#emit('saved', (reported.saved = this.saved))
       this.#subdocs.tellParent()
-      // Destroy the provider only after the listeners of `saved`, which also run in a microtask.
+      // The provider of an unloaded subdocument lives on only until its changes are saved. Destroy it in a microtask,
+      // after the event `saved` has been queued.
       if (this.#isUnloaded && this.saved) queueMicrotask(this.destroy)
     }
     if (this.synced && reported.readOnly !== this.readOnly) this.#emit('readOnly', (reported.readOnly = this.readOnly))
@@ -617,7 +644,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#emit('sync', reported.synced)
   }
 
-  // Listeners run later, so the provider goes on if one throws, and no listener runs inside a transaction of the document.
+  // Emits an event. Each listener runs in a microtask of its own, so the provider goes on if one throws, and no
+  // listener runs inside a transaction of the document.
   #emit<Name extends keyof ProviderEvents>(
     name: Name,
     value: Name extends 'error' ? unknown : Parameters<ProviderEvents[Name]>[0],
@@ -633,5 +661,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
 /** Reports whether Yjs has updates that it cannot apply yet, because it lacks those that they build on. */
 const holdsBack = ({ store }: Y.Doc) => store.pendingStructs !== null || store.pendingDs !== null
 
-/** Returns a push id without its sequence number. The remainder changes when the session is restored. */
+/**
+ * Strips the leading sequence number from the push id `position`. The rest of the id changes when the session is
+ * restored from a backup, so comparing it detects a restore.
+ */
 const lifeOf = (position: string) => position.replace(/^\d+/, '')

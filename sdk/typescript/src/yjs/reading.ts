@@ -8,12 +8,18 @@ import { bytesOf, type DocView, keyOf, pieceCount, readTail } from './storage.js
 
 type Content = Omit<Part, keyof Terms>
 
-/** How many bytes of blobs one reply carries at most. The reply also has room for the recent updates (the tail). */
+/**
+ * How many bytes of the document's large stored updates (blobs) one reply of `yjs.read` carries at most. The final
+ * reply carries the small recent updates in addition.
+ */
 const partBytes = 512 << 10
 /** The size of an empty Yjs update: one zero byte for the structs, and one for the deletions. */
 const emptyUpdateBytes = 2
 
-/** One cache for all document types, so that its memory limits apply to the whole process. */
+/**
+ * Caches documents encoded without their deleted content. All document types share this cache, so that its memory
+ * limits apply to the whole process.
+ */
 const snapshots = new Snapshots()
 
 /** Encodes with Node's Buffer. The `toBase64` of protocol.ts must also run in browsers, and is much slower. */
@@ -29,8 +35,8 @@ export async function read(view: DocView, request: ReadRequest | undefined, rule
 }
 
 /**
- * Returns the whole document without its deleted content, or undefined if that is too large for one reply. The blob id
- * in the reply is not a stored one, so the reader's next read starts from the beginning.
+ * Returns the whole document without its deleted content, or undefined if that is too large for one reply. This
+ * encoding is not stored, so the page gets no position to resume from, and its next read starts from the beginning.
  */
 async function readWithoutDeleted(view: DocView): Promise<Content | undefined> {
   const update = await snapshots.read(view)
@@ -40,7 +46,10 @@ async function readWithoutDeleted(view: DocView): Promise<Content | undefined> {
     : { pieces: [{ blob: 'whole', piece: 0, isLast: true, data: toBase64(update) }], tail: [] }
 }
 
-/** Returns the part of the document from a cursor on, or from its beginning if the cursor's blob is gone. */
+/**
+ * Returns as much of the stored document as fits into one reply, starting at `cursor`. Starts at the beginning if there
+ * is no cursor, or if a compaction has replaced the data that it points to.
+ */
 async function readPart(view: DocView, cursor: Partial<Cursor> | undefined): Promise<Content> {
   const blobs = view.state.yBlobs,
     known = blobs.findIndex(blob => blob.id === cursor?.blob),

@@ -30,11 +30,15 @@ export class Replica {
   measuredAt = -Infinity
   /** Whether the alarm that runs `onChange` is already set. */
   isChangeAnnounced = false
-  /** Whether `resumePlans` has set the alarms for the scheduled work since this replica was built. */
+  /**
+   * Whether the alarms for the document's background work were set again since it was loaded into memory. `resumePlans`
+   * does that once, in case a restore has dropped them.
+   */
   hasResumedPlans = false
   /**
-   * The encoded document that the running compaction writes to the blob `id`. It is only a cache, so a handler may set
-   * it through `peekMemory`.
+   * The encoded document (`bytes`) that the running compaction is storing under the blob id `id`. `upload` is a
+   * client's update that `bytes` includes, but the live document does not yet. This field is only a cache, so a handler
+   * may set it without marking `tx.memory` as changed.
    */
   snapshot: { id: string; bytes: Uint8Array; upload?: Uint8Array } | undefined
   readonly #values = new Values()
@@ -42,7 +46,11 @@ export class Replica {
   #isChanging = false
   #isMeasured = false
 
-  /** `blobs` and `tail` are the stored updates. Whoever stores an update adds it to one of them. */
+  /**
+   * Builds the document from its stored updates: the large `blobs`, followed by the small recent updates in `tail`.
+   * Code that stores another update must also add it to one of these arrays, because `rollBack` rebuilds the document
+   * from them.
+   */
   constructor(
     readonly rules: Rules,
     readonly keepsDeleted: boolean,
@@ -76,15 +84,18 @@ export class Replica {
     return bytes
   }
 
-  /** Makes `size` exact, unless the last measurement is more recent than `measureEveryMs`. */
+  /**
+   * Replaces the estimate in `size` by the exact size of the encoded document, unless that was measured within the last
+   * `measureEveryMs` milliseconds.
+   */
   measure(): void {
     if (!this.#isMeasured && Date.now() - this.measuredAt >= measureEveryMs) this.encode()
   }
 
   /**
    * Runs `work` on the document, and returns the resulting change, if any. If `work` throws, the caller must call
-   * `rollBack` or let the replica be dropped. Set `sharesValues` if the application may keep references to the inserted
-   * values, so that they are copied.
+   * `rollBack` or discard this Replica, because the document may be partly changed. Set `sharesValues` if the
+   * application may keep references to the inserted values, so that they are copied.
    */
   change(work: (doc: Y.Doc) => void, { sharesValues = false } = {}): Change | undefined {
     const doc = this.#doc,
@@ -118,7 +129,7 @@ export class Replica {
     this.#isMeasured = false
   }
 
-  /** Replaces the document with what is stored. */
+  /** Undoes all changes that are not stored, by rebuilding the Y.Doc from the stored updates. */
   rollBack(): void {
     this.#doc = this.#build()
   }
@@ -136,7 +147,7 @@ export class Replica {
   }
 }
 
-/** Returns a document that has the given updates, and nothing else. */
+/** Builds a new Y.Doc by applying the updates in `blobs`, and then those in `tail`. `keepsDeleted` turns off Yjs's garbage collection. */
 export function buildDoc(blobs: readonly Uint8Array[], tail: readonly Uint8Array[], keepsDeleted: boolean): Y.Doc {
   const doc = new Y.Doc({ gc: !keepsDeleted })
   // Keep Yjs from deleting redundant formatting marks, which would be an unstored change. Pages do that cleanup.

@@ -13,8 +13,9 @@ export interface Rules {
 }
 
 /**
- * The state fields that record the options `gc` and `minSchemaVersion`. `yKeepsDeleted` is stored only if true. Each
- * document type sets its own default for that field, which is how `readYDoc` learns the option.
+ * The defaults of the state fields that record two options of `defineYDoc`: `yKeepsDeleted` is true for `gc: false`,
+ * and `yMinSchema` is the highest `minSchemaVersion` so far. `yKeepsDeleted` is stored only if true. `defineYDoc`
+ * overrides its default according to `gc`, so that `readYDoc` can read the option from the state.
  */
 export const marks = { yKeepsDeleted: false as boolean | undefined, yMinSchema: 0 }
 
@@ -23,7 +24,7 @@ export const keepsDeleted = ({ gc }: Rules, state: typeof marks): boolean =>
 export const minSchemaOf = (rules: Rules, state: typeof marks): number =>
   Math.max(rules.minSchemaVersion, state.yMinSchema)
 
-/** Throws unless a page with this version of the schema may write. */
+/** Throws `schema_outdated` if `version`, the version of a page's editor schema, is below the minimum for writing to the document. */
 export function checkSchema(tx: DocTx, rules: Rules, version: unknown = 0): void {
   const lowest = minSchemaOf(rules, tx.state)
   if (!Number.isSafeInteger(version) || (version as number) < 0)
@@ -37,7 +38,7 @@ export function checkSchema(tx: DocTx, rules: Rules, version: unknown = 0): void
 
 /**
  * Records that the document keeps deleted content. With `gc: false` this runs before every handler, because any handler
- * may save a version, even without changing the document.
+ * may save a Yjs snapshot, which needs the deleted content, even without changing the document.
  */
 export function markVersions(tx: DocTx): void {
   tx.state.yKeepsDeleted = true
@@ -50,6 +51,6 @@ export function leaveMarks(tx: DocTx): void {
   state.yKeepsDeleted = keepsDeleted || undefined
   if (state.yMinSchema >= rules.minSchemaVersion) return
   state.yMinSchema = rules.minSchemaVersion
-  // A null push makes pages read the document, and the reply tells them the new minimum version.
+  // A null push makes pages read the document, and the reply tells them the new `minSchemaVersion`.
   tx.push(topic, null)
 }

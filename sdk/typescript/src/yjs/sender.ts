@@ -6,8 +6,9 @@ import { backoffMs, pause } from './pause.js'
 const refusalCodes = ['document_full', 'invalid_update', 'update_too_slow']
 
 /**
- * These rates throttle the retries of a refused update, because each attempt writes a large update to the log. The
- * faster rate applies after the user has deleted something.
+ * The delay before a refused update is sent again is its size divided by one of these rates, because each attempt
+ * writes the whole update to the Raft log. The faster rate applies once the user has deleted something, which may make
+ * the update acceptable.
  */
 const retryBytesPerMs = 128,
   hurriedBytesPerMs = 2048
@@ -15,7 +16,7 @@ const retryBytesPerMs = 128,
 export interface SenderOwner {
   /** Returns the abort signal for one attempt to send, or undefined if the page must not send now. */
   permit(): AbortSignal | undefined
-  /** Resolves to whether the update is saved. */
+  /** Sends an update to the session. Resolves to true if it was saved, and to false if it must be sent again later. */
   send(update: Uint8Array, signal: AbortSignal): Promise<boolean>
   saved(): void
   failed(error: unknown): void
@@ -71,7 +72,8 @@ export class Sender {
 
   /**
    * Waits before the retry of a refused update, and re-encodes the update without what the user has deleted or undone
-   * meanwhile.
+   * meanwhile. `appCode` is the reason for the refusal, and `refusedBytes` is the update's size. `minMs` is the
+   * shortest wait while the update is unchanged.
    */
   async #recover(appCode: string, refusedBytes: number, minMs: number, signal: AbortSignal): Promise<void> {
     const condense = () => {

@@ -6,8 +6,8 @@ import type { DeleteSet, Struct } from './encoding.js'
 export const splitBytes = 16
 
 /**
- * Measures the parts of `structs` that `doc` does not have yet. `hasContent` is false if those parts are only
- * tombstones.
+ * Returns the encoded size of the parts of `structs` that `doc` does not have yet. `hasContent` is false if those parts
+ * are only tombstones of deleted content.
  */
 export function measureNew(doc: Y.Doc, structs: readonly Struct[]): { bytes: number; hasContent: boolean } {
   const encoder = new Y.UpdateEncoderV1()

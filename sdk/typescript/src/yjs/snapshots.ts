@@ -1,5 +1,6 @@
-// Caches small documents encoded without their deleted content. Readers get this form until a compaction erases that
-// content, and building it costs far more than sending it.
+// Caches small documents encoded without their deleted content. Stored updates contain deleted content until a
+// compaction erases it, so until then readers get a re-encoded document. It is cached because encoding costs far more
+// than sending.
 import { createHash } from 'node:crypto'
 import * as Y from 'yjs'
 import { applyAll, buildDoc } from './replica.js'
@@ -21,7 +22,7 @@ const structBytes = 300
 const docBytesPerByte = 32
 
 interface Snapshot {
-  /** A hash of what the snapshot was built from: the blobs, and the first `tailLength` updates of the tail. */
+  /** A hash that identifies the stored updates from which this snapshot was built. It is used to detect that the snapshot is stale. */
   source: string
   tailLength: number
   update: Uint8Array
@@ -41,13 +42,13 @@ export class Snapshots {
     const known = this.#advance(view, tail)
     if (known) return known
     const { blobs } = await readStored(view)
-    // Another query may have built the document meanwhile.
+    // Check the cache again, because another query may have filled it during the read above.
     return this.#advance(view, tail) ?? this.#store(view, tail, buildDoc(blobs, tail, false))
   }
 
   /**
-   * Returns the encoded document from the cache, after applying any new updates in `tail`. Returns undefined if the
-   * document must be rebuilt.
+   * Returns the encoded document from the cache, after applying those of the recent stored updates (`tail`) that the
+   * cached copy lacks. Returns undefined if the document must be rebuilt.
    */
   #advance(view: DocView, tail: Uint8Array[]): Uint8Array | undefined {
     const snapshot = this.#bySession.get(view.session)
@@ -91,8 +92,9 @@ export class Snapshots {
 }
 
 /**
- * Returns a hash that identifies a document's stored content. Blob ids are random, so this also holds after a restore
- * or the reuse of a session id.
+ * Returns a hash that identifies a document's stored content. It covers the ids of the large stored updates (blobs),
+ * and the bytes of the recent ones (`tail`). Blob ids are random, so different content has a different hash even after
+ * a restore or the reuse of a session id.
  */
 function sourceOf(view: DocView, tail: Uint8Array[]): string {
   const hash = createHash('sha256').update(

@@ -13,7 +13,7 @@ import { marks } from './rules.js'
 
 /**
  * The limit on a document's stored bytes. A handler may read 16 MiB, and may have to load the whole document and then
- * run `sweep`.
+ * delete obsolete data, which also counts as reading.
  */
 export const storedBytesMax = 14.5 * 2 ** 20
 /** The stored size at which a compaction starts at the latest, so that a handler's largest edit still fits. */
@@ -21,15 +21,16 @@ const compactAtBytes = 12 << 20
 const sweepBytes = 1 << 20
 
 /**
- * The limits of the tail, the list of recent updates. Below them, one read returns the whole tail, and it fits into a
- * reply beside two pieces.
+ * When the list of recent updates (the tail) reaches this many items or bytes, it is merged into one update. The limits
+ * ensure that one storage read returns the whole list, and that it fits into a reply of `yjs.read` beside 512 KiB of
+ * other content.
  */
 const tailItemsMax = 1000,
   tailBytesMax = 128 << 10
 
 /**
- * The largest update that is sent in a push. A larger one would displace too much of the push history, so pages read it
- * instead.
+ * The largest update that is pushed to pages directly. A session keeps only a limited backlog of pushes for clients
+ * that reconnect, so for a larger update it pushes just a notice, and pages fetch the update with a query.
  */
 const pushBytesMax = 32 << 10
 
@@ -38,14 +39,14 @@ export interface Blob {
   bytes: number
 }
 
-/** A blob that is being written. `written` counts bytes. */
+/** A large Yjs update (a blob) that is being stored piece by piece. `written` is the number of bytes stored so far. */
 export interface Draft extends Blob {
   written: number
 }
 
 /**
- * A blob that a client is uploading. It is discarded unless the next piece arrives by `expiresAt`, in Unix
- * milliseconds.
+ * A large Yjs update that a client is uploading in pieces. It is discarded unless the next piece arrives by
+ * `expiresAt`, in Unix milliseconds.
  */
 export interface Upload extends Draft {
   member: string
@@ -57,17 +58,18 @@ export const state = {
   yBlobs: [] as Blob[],
   yUploads: [] as Upload[],
   /**
-   * The blob that the running compaction is writing, or null. It will replace the first `replaces` entries of `yBlobs`.
+   * The progress of the running compaction, or null if none is running. The compaction writes one update that will
+   * replace the first `replaces` stored updates in `yBlobs`. `attempt` counts how often it has started.
    */
   yCompaction: null as (Draft & { replaces: number; attempt: number }) | null,
-  /** The blobs whose pieces are yet to be deleted. */
+  /** Stored updates that are not part of the document, such as those that a compaction has replaced. `sweep` deletes them gradually. */
   yGarbage: [] as Blob[],
   /**
    * When a compaction is due to erase deleted content, in Unix milliseconds. 0 means that there is nothing to erase,
    * and null that this is unknown.
    */
   yEraseAt: null as number | null,
-  /** When `onChange` is due, in Unix milliseconds, or 0. */
+  /** When the `onChange` hook is due, in Unix milliseconds, or 0 if no run is scheduled. */
   yChangeAt: 0,
   ...marks,
 }
@@ -114,8 +116,9 @@ export async function readTail(items: Items): Promise<Uint8Array[]> {
 }
 
 /**
- * Reads the document's state fields from a view, a transaction or a task's context. Fills in the defaults, which the
- * state in `migrate` lacks.
+ * Returns the state fields that are needed to load a document. `context` is a query's view, a transaction, or a task's
+ * context, whose `state` is a function. Missing fields get their initial values, because a `migrate` hook sees only the
+ * fields that are stored.
  */
 async function stateOf(context: { readonly state: unknown }): Promise<{ yBlobs: Blob[]; yKeepsDeleted: boolean }> {
   const { yBlobs = [], yKeepsDeleted = false } =
@@ -124,9 +127,9 @@ async function stateOf(context: { readonly state: unknown }): Promise<{ yBlobs: 
 }
 
 /**
- * Reads all stored updates of a document. In a task, the session can change between the reads. So the tail is read
- * first: updates that leave it meanwhile are then found in the blobs. If a compaction removes a blob meanwhile, the
- * read starts over.
+ * Reads all stored updates of a document: the large `blobs`, and the small recent updates in `tail`. In a task, the
+ * session can change between the reads. So the tail is read first: updates that are merged into a blob meanwhile are
+ * then not missed. If a compaction removes a blob meanwhile, the read starts over.
  */
 export async function readStored(context: {
   readonly state: unknown
@@ -156,7 +159,7 @@ export function addUpdate(tx: DocTx, update: Uint8Array): void {
  * in-memory document.
  */
 export function addBlob(tx: DocTx, { id, bytes }: Blob, update: Uint8Array): void {
-  fold(tx) // the blob may depend on the tail
+  fold(tx) // the recent updates must precede the new blob, which may depend on them
   tx.state.yBlobs.push({ id, bytes })
   tx.memory.blobs.push(update)
   tx.push(topic, null)

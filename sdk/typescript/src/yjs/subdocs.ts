@@ -13,7 +13,7 @@ export interface Provider {
 }
 
 export interface SubdocsOwner {
-  /** Is called when `areSaved` may have changed. */
+  /** Is called when a subdocument may have gone from saved to unsaved, or back. */
   changed(): void
   failed(error: Error): void
   isDestroyed(): boolean
@@ -24,7 +24,7 @@ export interface SubdocsOwner {
  * unsaved changes.
  */
 const providers = new WeakMap<Y.Doc, { provider: Provider; owner: SubdocsOwner }>()
-/** The subdocuments of each watched document, including unloaded ones that may have unsaved changes. */
+/** Maps a document to its direct subdocuments, including unloaded (destroyed) ones that may still have unsaved changes. */
 const families = new WeakMap<Y.Doc, Set<Y.Doc>>()
 /**
  * For each root document: the subdocuments, at any depth, that were unloaded or removed, and may have unsaved changes.
@@ -84,8 +84,9 @@ export function inheritChanges(doc: Y.Doc): void {
 }
 
 /**
- * Keeps the unsaved changes of subdocuments that have moved. The changes go to a Y.Doc that has the same guid and a
- * provider. Failing that, the unloaded Y.Doc is assigned to the parent that now contains the guid.
+ * Preserves the unsaved changes of subdocuments that were moved within the tree that `doc` belongs to. A move destroys
+ * the old Y.Doc, and creates one with the same guid. If only the new one has a working provider, the changes are copied
+ * to it. Otherwise the old Y.Doc is tracked under the new parent, which counts as unsaved until the changes are stored.
  */
 function followMoves(doc: Y.Doc): void {
   for (const former of formersOf(doc)) {
@@ -137,7 +138,8 @@ const parentOf = (doc: Y.Doc) =>
 const unloadedOf = (doc: Y.Doc) => [...(families.get(doc) ?? [])].filter(child => child.isDestroyed)
 const isUnstored = (doc: Y.Doc) => doc.store.clients.size > 0 && !providers.has(doc)
 
-// Without a provider, a subdocument counts as saved only if it is empty. It then has no nested subdocuments to check.
+// Reports whether a subdocument has no unsaved changes. If it has no provider, nothing stores it, so it counts as saved
+// only while it has never had content.
 const isSaved = (doc: Y.Doc) => providers.get(doc)?.provider.saved ?? !isUnstored(doc)
 
 /** Returns the callbacks of the provider of `doc`, or else of its nearest ancestor that has a provider. */
@@ -145,7 +147,10 @@ function ownerOf(doc: Y.Doc | undefined): SubdocsOwner | undefined {
   return doc && (providers.get(doc)?.owner ?? ownerOf(parentOf(doc)))
 }
 
-/** Returns the subdocuments that have unsaved changes. One that was deleted from the document does not count, unless it comes back. */
+/**
+ * Returns the subdocuments that have unsaved changes. One that was deleted from the document does not count, unless it
+ * is inserted again, as by an undo.
+ */
 function unsavedOf(doc: Y.Doc): Y.Doc[] {
   const unsaved = [...new Set([...doc.subdocs, ...unloadedOf(doc)])].filter(subdoc => !isSaved(subdoc))
   if (unsaved.length === 0) return unsaved
@@ -166,7 +171,8 @@ function watch(doc: Y.Doc): void {
   doc.on('subdocs', ({ added, removed }) => {
     for (const subdoc of added) adopt(doc, subdoc)
     for (const subdoc of removed) if (children.has(subdoc)) formersOf(doc).add(subdoc)
-    // Wait: Yjs destroys the removed subdocuments next, and then emits this event again.
+    // Do nothing more while a removed subdocument is not destroyed yet. Yjs destroys it next, and then emits `subdocs`
+    // again.
     if ([...removed].some(subdoc => !subdoc.isDestroyed)) return
     followMoves(doc)
     for (const subdoc of unloadedOf(doc)) if (isSaved(subdoc)) children.delete(subdoc)
@@ -201,7 +207,11 @@ function keepOwnClientID(doc: Y.Doc): void {
   })
 }
 
-/** Reports a subdocument that has content and no provider. The page has until the next turn of the event loop to give it one. */
+/**
+ * If `doc` is a subdocument with content but no provider to store it, makes the nearest ancestor's provider emit the
+ * error `subdocument_not_stored`, once. The application has until the next turn of the event loop to create the missing
+ * provider.
+ */
 function check(doc: Y.Doc): void {
   if (!isUnstored(doc)) return
   ownerOf(doc)?.changed()

@@ -15,18 +15,21 @@ import {
 
 export interface Download {
   updates: Uint8Array[]
-  /** Where a later download continues. */
+  /**
+   * The position reached in the stored document. Pass it to the next `download` to skip what was already read.
+   * Undefined means the beginning.
+   */
   cursor: Cursor | undefined
   /**
-   * The id of the last push before the download began. Reading `pushes` from this id also reveals a restore during the
-   * download.
+   * The id of the session's last push before the download began. A page that subscribes to the pushes after this id
+   * misses no change, and also learns if the session was restored from a backup during the download.
    */
   lastPush: string
 }
 
 /**
- * Sends and downloads updates of any size between a page and its session. With `http`, requests use HTTP instead of the
- * WebSocket.
+ * Sends and downloads updates of any size between a page and its session. If the constructor gets `http`, a limiter of
+ * concurrent requests, then requests use HTTP instead of the WebSocket.
  */
 export class Transfer {
   constructor(
@@ -47,7 +50,8 @@ export class Transfer {
       lastPush ??= reply.lastPush
       accept(part)
       for (const { blob, piece, isLast, data } of part.pieces) {
-        // A new blob begins. Drop the pieces of the previous one, which is incomplete if a compaction has replaced it.
+        // Piece 0 begins the next stored update. Drop the pieces collected so far: they were either joined already, or
+        // belong to an update that a compaction replaced during the download.
         if (piece === 0) pieces = []
         pieces.push(fromBase64(data))
         if (isLast) updates.push(join(pieces))
@@ -88,7 +92,8 @@ export class Transfer {
     return this.#request('read', options => this.session.snapshot('yjs.read', request, { ...options, signal }))
   }
 
-  // If `http` is set, adds an idempotency key, because the client sends any call or query with a key over HTTP.
+  // Runs the request `send`. If this Transfer is to use HTTP, the request is throttled, with priority for writes, and
+  // gets a random idempotency key, because a key makes the client use HTTP instead of the WebSocket.
   #request<T>(kind: 'write' | 'read', send: (options: WriteOptions) => Promise<T>): Promise<T> {
     return (
       this.http?.request(kind, () => send({ idempotencyKey: crypto.getRandomValues(new Uint32Array(4)).join('-') })) ??

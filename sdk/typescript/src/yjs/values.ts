@@ -15,7 +15,10 @@ export class Values {
   #copies = new WeakMap<object, unknown>()
   readonly #listMethods = listMethodsOf(this)
 
-  /** Drops the copies that readers got, and with them any changes made in place. */
+  /**
+   * Discards the copies of the document's objects and arrays that were handed to application code. Later reads get
+   * fresh copies, without any changes that were made in place.
+   */
   reset(): void {
     this.#copies = new WeakMap()
   }
@@ -27,8 +30,9 @@ export class Values {
   }
 
   /**
-   * Like `copyOf`, but makes a new copy if the previous one was modified. Formatting attributes need this, because Yjs
-   * itself reads them and writes them into the marks around an edit.
+   * Returns a copy of `original`, and reuses the cached copy only if nobody has modified it. Text formatting attributes
+   * need this check, because Yjs itself reads them, and would write a modified value back into the document with the
+   * next edit.
    */
   #intactCopyOf(original: unknown): unknown {
     if (!isDeepStrictEqual(this.copyOf(original), original)) this.#copies.delete(original as object)
@@ -36,8 +40,9 @@ export class Values {
   }
 
   /**
-   * Makes the values inserted since the clocks in `from` readable only as copies. Set `areShared` if the application
-   * may still hold references to them, so that the originals are cloned too.
+   * Protects newly inserted objects, arrays and bytes from changes in place, by making reads return copies. `from` is
+   * the document's state vector before the insertions. Set `areShared` if the application may still hold references to
+   * the inserted values, so that the document keeps clones instead.
    */
   protectSince(doc: Y.Doc, from: ReadonlyMap<number, number>, areShared: boolean): void {
     for (const [client, structs] of doc.store.clients) {
@@ -80,8 +85,8 @@ export class Values {
 }
 
 /**
- * Returns overrides for the methods of ContentAny and ContentJSON that return or take values, so that callers never get
- * the originals.
+ * Returns replacements for the methods of Yjs's ContentAny and ContentJSON that return or take values. With them,
+ * callers get copies, and never the objects that the document holds.
  */
 function listMethodsOf(values: Values): Partial<List> & ThisType<List> {
   const classOf = (content: List) => content.constructor as typeof Y.ContentAny

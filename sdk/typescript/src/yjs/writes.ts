@@ -29,15 +29,16 @@ const uploadsMax = 8,
   uploadsOfMemberMax = 2
 
 /**
- * How long a member may not write after an expensive failure: an update that timed out, or failed while being applied.
+ * How long a client's writes to a document are put off after it has sent an update that was expensive to reject: one
+ * that timed out, or failed while being applied.
  */
 const penaltyMs = 30_000
 
 /** Checks and stores the updates of all documents of one type. */
 export class Writes {
   /**
-   * When each penalized member may write again, keyed by session and member. This cannot be in the state, because a
-   * handler that throws stores nothing.
+   * When each client that has sent a too slow or broken update may write again, as a `performance.now()` time, keyed by
+   * session and member id. This cannot be in the session's state, because a handler that throws stores nothing.
    */
   readonly #penalties = new Map<string, number>()
 
@@ -54,7 +55,8 @@ export class Writes {
 
   async upload(tx: DocTx, input: UploadPiece): Promise<Receipt> {
     const receipt = await this.#storePiece(tx, input)
-    // Only for the first piece, so that later pieces need not load the document into memory.
+    // Set any alarms again that a restore has dropped. That loads the document into memory, so do it only for an
+    // upload's first piece, which has no `id`.
     if (input.id === undefined) resumePlans(tx)
     return receipt
   }
@@ -69,7 +71,7 @@ export class Writes {
       id = input.id ?? this.#beginUpload(tx, input.bytes)
     if (id === undefined) return { later: true }
     const upload = tx.state.yUploads.find(upload => upload.id === id && upload.member === memberOf(tx))
-    // The upload has expired, or a restore has lost some of its pieces.
+    // The upload has expired, or a restore has lost some of its pieces. `later` makes the client start it again.
     if (!upload || upload.written !== input.offset) return { later: true }
     if (piece.length !== Math.min(pieceBytes, upload.bytes - upload.written))
       throw new AppError('bad_payload', `a piece has ${pieceBytes} bytes, or the rest of its update`)
@@ -85,7 +87,10 @@ export class Writes {
     return outcome === 'later' ? { later: true } : { id }
   }
 
-  /** Returns the id of a new upload, or undefined if there is no room at present. */
+  /**
+   * Registers the upload of an update of `bytes` bytes, and returns the upload's id. Returns undefined if the client
+   * must try again later, as when too many uploads are in progress.
+   */
   #beginUpload(tx: DocTx, bytes: number): string | undefined {
     if (!Number.isSafeInteger(bytes) || bytes <= pieceBytes)
       throw new AppError('bad_payload', `an upload has more than ${pieceBytes} bytes`)
@@ -104,8 +109,9 @@ export class Writes {
   }
 
   /**
-   * Checks, applies and stores an update. For an upload, `draft` is the blob that holds the update. Returns `listed` if
-   * that blob is now part of the document, `later` if the client must retry, and otherwise `stored`.
+   * Validates, applies and stores an update. If the update was uploaded in pieces, `draft` identifies those stored
+   * pieces. Returns `listed` if the pieces have become part of the document, `stored` if the update is saved without
+   * needing them, and `later` if the client must send it again.
    */
   #admit(tx: DocTx, update: Uint8Array, draft?: Draft): 'stored' | 'listed' | 'later' {
     if (this.#isPenalized(tx)) return 'later'
@@ -138,7 +144,8 @@ export class Writes {
       if (change) storeChange(tx, change, upload)
       return change && upload ? 'listed' : 'stored'
     } catch (error) {
-      // Both failures are expensive: after a failure while applying, the in-memory document must be rebuilt.
+      // Block the sender's writes for a while if its update was expensive: it timed out, or it failed while being
+      // applied, which forces a rebuild of the in-memory document.
       if (isApplying || (error as AppError).code === 'update_too_slow') this.#penalize(tx)
       throw error
     }
@@ -154,7 +161,10 @@ export class Writes {
   }
 }
 
-/** Starts a compaction for a small update that the storage has no room for. It throws if a compaction would not help. */
+/**
+ * Handles a small update that does not fit into the document's storage: schedules a compaction to free space, and
+ * returns `later`, which tells the client to retry. Throws `document_full` if a compaction would not free enough.
+ */
 function awaitCompaction(tx: DocTx): 'later' {
   const replica = tx.peekMemory()
   replica.measure()

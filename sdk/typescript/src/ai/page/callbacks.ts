@@ -33,7 +33,7 @@ export class Callbacks {
   /** The answers that the page has seen running, and for which `onFinish` has not been called yet. */
   readonly #unfinished = new Set<Transcript>()
 
-  /** `onhandled` is called when an `onToolCall` has ended, with its error if it has thrown. */
+  /** `onhandled` is called each time the application's `onToolCall` callback finishes, with the exception if that callback threw. */
   constructor(
     private readonly mirror: Mirror,
     private readonly listeners: Listeners<any>,
@@ -45,8 +45,9 @@ export class Callbacks {
   }
 
   /**
-   * Queues `onToolCall` for new tool calls. Returns a function that runs the other callbacks. Call that function once
-   * the page shows the new messages.
+   * Processes the chunks that have arrived since the last `collect`, and queues `onToolCall` for new tool calls.
+   * Returns a function that runs `onData`, `onError` and `onFinish`. Call that function with the chat's messages once
+   * the page shows them.
    */
   collect(): (messages: UIMessage[]) => void {
     const data: Chunk[] = []
@@ -58,8 +59,9 @@ export class Callbacks {
       }
     }
     const { last, status } = this.mirror
-    // Run the page's tools only when the answer has stopped running, so that no crash can discard their calls. This
-    // includes calls that arrived while no page was open.
+    // Run client-side tools only after the answer has stopped running. Until then, a retry after a server crash could
+    // discard a tool call whose tool has already run. The loop also covers tool calls that were made while no page was
+    // open.
     for (const call of last && status.isOwn && !status.running ? last.calls.filter(waitsForResult) : [])
       this.#announce(last!, call.at)
     const finished = [...this.#unfinished].filter(transcript => transcript !== last || !status.running)
@@ -79,8 +81,9 @@ export class Callbacks {
   }
 
   /**
-   * Returns the open tool call that a result with this `toolCallId` belongs to. The result of a slow `onToolCall` never
-   * goes to a later call that reuses the id.
+   * Returns the unanswered tool call of the last answer whose `toolCallId` is `id`, or undefined. While `onToolCall` is
+   * running for that id, only the call being handled matches, so that a slow result never goes to a later call that
+   * reuses the id.
    */
   findCall(id: string): OpenCall | undefined {
     const { last } = this.mirror
@@ -100,7 +103,8 @@ export class Callbacks {
     this.#handlersLeft++
     void this.#handlers
       .run(async () => {
-        // Another tab may have responded while an earlier handler ran.
+        // Skip a client-side tool call that is no longer open: another tab may have answered it while it was queued
+        // here.
         if (runsInPage !== false && !transcript.calls.some(call => call.at === at)) return
         this.handling = { transcript, at, id: toolCall.toolCallId }
         await this.listeners.onToolCall?.({

@@ -8,15 +8,19 @@ type Part = UIMessage['parts'][number]
 export interface Change {
   /** The stored messages that are missing or modified in the page's list. */
   omitted: UIMessage[]
-  /** True if `omitted` are the last messages of the chat. If false, `omitted` has at most one message. */
+  /**
+   * True if the page's list cuts off the end of the chat, so that `omitted` holds the chat's last messages. If false,
+   * `omitted` is empty, or holds one message from earlier in the chat.
+   */
   isCut: boolean
   /** The user messages that the page's list adds after the stored messages. */
   added: UIMessage[]
 }
 
 /**
- * Returns how `list` differs from `stored`, or undefined if a page may not make that change. `isUnchanged` compares a
- * message of the list with the stored message that has the same id.
+ * Returns how `list`, the argument of `setMessages`, differs from the `stored` messages. A page may remove one message,
+ * cut off the end of the chat, and append user messages. For any other change the result is undefined. `isUnchanged`
+ * compares a message of `list` with the stored message that has the same id.
  */
 export function findChange(
   stored: readonly UIMessage[],
@@ -38,16 +42,19 @@ export function findChange(
 }
 
 /**
- * Reports whether the messages are a question and its empty answer. After an early stop, assistant-ui moves such a question back into its
- * input field. But it empties that field when it sees the answer once more, so the question must stay in the chat.
+ * Reports whether `messages` are a question and an answer that was stopped before it had any content. The library
+ * assistant-ui drops such a pair with `setMessages`, and moves the question back into its input field. That is not
+ * reported as an error. Nor is the pair deleted: the library clears the field when the answer is rendered again, so the
+ * question would be lost.
  */
 export function isStoppedQuestion(messages: readonly UIMessage[]): boolean {
   return messages.length === 2 && messages[1]!.parts.every(part => part.type === 'step-start')
 }
 
 /**
- * Reports whether `message` equals `original`, ignoring open tool calls that it marks as failed or denied. UI libraries
- * mark them so before they send a new message, and the session ends those calls anyway when that message arrives.
+ * Reports whether `message` equals `original`, except that `message` may mark unanswered tool calls as failed or
+ * denied. UI libraries make that change before they send a new message. It can be ignored, because the session ends
+ * those calls anyway when the new message arrives.
  */
 export function isEquivalent(message: UIMessage, original: UIMessage): boolean {
   const parts = message.parts.map((part, i) => (endsOpenCall(part, original.parts[i]) ? original.parts[i] : part))

@@ -22,7 +22,10 @@ import { Outbox, type Unsent } from './outbox.js'
 import { Responses } from './responses.js'
 
 export interface ChatControllerOptions<M extends UIMessage> extends Listeners<M>, Schemas {
-  /** How many messages to load at first, and with each `loadOlder`: 1 to 1,000, rounded up to whole turns. The default is 20. */
+  /**
+   * How many messages to load at first, and with each `loadOlder`: 1 to 1,000, rounded up to an even number so that
+   * questions and answers load in pairs. The default is 20.
+   */
   pageSize?: number
   /**
    * If false, large files are not downloaded automatically. Their URL is a placeholder until you pass it to `loadFile`.
@@ -42,8 +45,9 @@ export interface StockChat {
 type Methods = Pick<AbstractChat<UIMessage>, 'sendMessage' | 'regenerate' | 'addToolOutput' | 'addToolApprovalResponse'>
 
 /**
- * The messages that a page drops from the end of the chat, from the number `replaces` on, and how much of the chat the
- * page had seen then.
+ * Describes the removal of the chat's last messages: `replaces` is the number of the first one to remove. The inherited
+ * fields tell how much of the chat the page had loaded, so that the session can refuse to remove messages that the user
+ * has not seen.
  */
 interface Cut extends Seen {
   replaces: number
@@ -64,7 +68,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
   readonly #outbox: Outbox
   readonly #responses: Responses
   readonly #callbacks: Callbacks
-  /** Requests reach the session in the order in which the user has made them. */
+  /** Sends requests one at a time, so that they reach the session in the order in which the user made them. */
   readonly #requests = new Serial()
   /** The objects of stored messages that were handed to the page. `setMessages` treats these objects as unchanged. */
   readonly #shown = new WeakSet<UIMessage>()
@@ -75,13 +79,14 @@ export class ChatController<M extends UIMessage = UIMessage> {
   /** The requests whose outcome has not yet reached the page's copy of the chat. */
   readonly #unsettled = new Set<Promise<unknown>>()
   /**
-   * The pending `regenerate` and `continue` requests. Each hides the stored messages numbered from `hidesFrom` to
-   * `last`.
+   * The pending `regenerate` and `continue` requests. While one is pending, the page hides the messages that it will
+   * replace: those numbered from `hidesFrom` to `last`.
    */
   #asking: { hidesFrom: number; last: number }[] = []
   /**
-   * The messages that `setMessages` has just dropped from the end of the chat. A request in the same turn of the event
-   * loop replaces them.
+   * The messages that `setMessages` has just dropped from the end of the chat. They are only hidden so far, because UI
+   * libraries edit a chat by calling `sendMessage` or `regenerate` next, in the same turn of the event loop. That
+   * request then replaces them.
    */
   #omission: { cut: Cut; messages: UIMessage[] } | undefined
   /** The ids of the messages that `setMessages` has left out, while their removal is under way. */
@@ -122,7 +127,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#takeOver(chat)
   }
 
-  /** Reports whether the page has the latest messages, or knows that there are none. It stays false while no node responds. */
+  /**
+   * Whether the initial load of the chat's latest messages has finished, even if it found none. Stays false while the
+   * cluster is unreachable.
+   */
   get isLoaded(): boolean {
     return this.#mirror.isLoaded
   }
@@ -148,7 +156,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
       : transcript?.entry.error
   }
 
-  /** Adds a page of older messages to the front of the chat. */
+  /** Loads up to `pageSize` older messages, and adds them to the front of the chat. */
   loadOlder = async (): Promise<void> => {
     await this.#mirror.loadOlder()
     this.#follower?.loadFiles()
@@ -163,7 +171,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return typeof value !== 'string' ? url : value.startsWith('data:') ? toPassiveURL(value) : value
   }
 
-  /** Deletes messages for all tabs and for the model, also queued ones, and those that were not sent. It rejects if the chat refuses. */
+  /**
+   * Deletes the messages with these ids, whether they are stored, queued or still unsent. They disappear from all tabs
+   * and from future prompts. Rejects if the session refuses the request, as when the app's `onRequest` hook throws.
+   */
   removeMessages = async (ids: readonly string[]): Promise<void> => {
     const unsent = this.#outbox.items.filter(item => ids.includes(item.message.id))
     // An unsent edit has the same id as the stored message that it would replace. Remove only the edit.
@@ -176,7 +187,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     )
   }
 
-  /** Deletes all messages and files of the chat. It rejects if the chat refuses: with `chat_changed` if it has messages that the page lacks. */
+  /**
+   * Deletes all messages and files of the chat. Rejects if the session refuses the request. The error's `appCode` is
+   * `chat_changed` if the chat has new messages that this page has not received yet.
+   */
   clear = async (): Promise<void> => {
     this.#outbox.discard(this.#outbox.items)
     if (this.#unsettled.size > 0) await this.#settled()
@@ -184,10 +198,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     await this.#request(async () => this.#link.exists && this.#link.session.call('clear', seen))
   }
 
-  /**
-   * Loads the messages and keeps them up to date, until the returned function is called. Calling it does not stop a
-   * running answer.
-   */
+  /** Loads the messages and keeps them up to date, until the returned function is called. That function does not stop a running answer. */
   follow(): () => void {
     this.#wasFollowed = true
     return this.#follow()
@@ -293,7 +304,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
         `the chat has no message of a user with the id ${id}; to change a queued one, remove it and send another`,
       )
     item.replaces = entry?.number
-    // `drop` keeps the uploaded files of these messages, which the edit may still use.
+    // Remove the unsent messages that the edit replaces. Unlike `discard`, `drop` keeps their uploaded files, which the
+    // edit may still use.
     this.#outbox.drop(entry ? held : held.slice(index))
   }
 
@@ -328,7 +340,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
   readonly #regenerate: Methods['regenerate'] = async ({ messageId, ...options } = {}) => {
     const body = bodyOf(options)
     if (this.#omission) {
-      // Regenerating from the last remaining message also replaces the messages that `setMessages` has dropped.
+      // `setMessages` has just hidden the end of the chat. Regenerate from the last visible message by default, so that
+      // the new answer replaces the hidden messages.
       messageId ??= this.#lastMessages.at(-1)?.id
       if (messageId == null) throw new RangeError('the chat has no message to answer')
       this.#omission = undefined
@@ -367,7 +380,9 @@ export class ChatController<M extends UIMessage = UIMessage> {
   }
 
   /**
-   * Requests an answer. While the request is pending, the stored messages from the number `hidesFrom` on are hidden.
+   * Runs `request`, which asks the session for an answer and resolves to its message number, and waits for that answer
+   * to end. While the request is pending, the page hides the messages to be replaced: those from the number `hidesFrom`
+   * on.
    */
   async #askWithout(hidesFrom: number, request: () => Promise<number>): Promise<void> {
     const asking = { hidesFrom, last: this.#mirror.last!.entry.number }
@@ -398,7 +413,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
    */
   #request<T>(request: () => Promise<T>, settle?: (result: T | undefined) => void): Promise<T> {
     this.#clearError()
-    // Restart the follower if it has ended, because the user may have regained access.
+    // Resume listening for the chat's changes if a loss of access has stopped that. The user may have regained access.
     this.#startFollower()
     const outcome = this.#requests.run(request).then(
       async result => {
@@ -426,8 +441,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
   }
 
   /**
-   * Waits until the messages reflect all of the page's earlier requests. Callers expect that, because the AI SDK alone
-   * applies changes at once.
+   * Waits until the messages reflect all of the page's earlier requests. Callers expect that, because without Baton the
+   * AI SDK applies changes at once.
    */
   async #settled(): Promise<void> {
     while (this.#unsettled.size > 0) await Promise.allSettled(this.#unsettled)
@@ -454,7 +469,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const report = (error: Error) => this.#callbacks.error(error)
     this.#stops++
     if (status.running && !this.#isAsking) {
-      // Bypass `#requests`, so that the stop does not wait for the upload of a message that is being queued.
+      // Send the stop request directly. In the queue `#requests`, it could have to wait for another message's file
+      // upload.
       await this.#track(stop(last!.entry.number).then(() => this.#refresh())).catch(report)
     } else if (this.#isBusy || this.#mirror.queue.length > 0) {
       for (const item of this.#outbox.items) if (!item.isForQueue) item.sending?.abort()
@@ -497,7 +513,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#update()
   }
 
-  /** Implements `setMessages`; see ../DESIGN.md. Throws a TypeError for a change that a page may not make. */
+  /**
+   * Implements `setMessages` by comparing `messages` with the stored ones. A page may remove one message, cut off the
+   * end of the chat in order to replace it, and append user messages. Any other change throws a TypeError.
+   */
   #setMessages(messages: readonly UIMessage[]): void {
     this.#omission = undefined
     const isUnchanged = (message: UIMessage, original: UIMessage) =>
@@ -528,15 +547,18 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return { ...this.#mirror.seen, replaces: entry.number }
   }
 
-  /** If the outbox holds an edit that was not accepted, returns the range of messages that the edit would replace. */
+  /**
+   * If the user has edited a message, and that edit is waiting to be sent, returns the range of stored messages that it
+   * would replace. Otherwise returns undefined.
+   */
   #heldCut(): Cut | undefined {
     const edit = this.#outbox.items.find(item => item.state === 'held' && item.replaces !== undefined)
     return edit && { last: edit.last, seen: edit.seen, replaces: edit.replaces! }
   }
 
   /**
-   * Replaces the outbox's `held` messages, which are sent with the next request, and returns the new entries. Skips
-   * messages that are already being sent.
+   * Puts `messages` into the outbox, to be sent along with the user's next message, in place of those that were waiting
+   * there. Skips messages that are already being sent. Returns the new outbox entries.
    */
   #hold(messages: readonly UIMessage[]): Unsent[] {
     const outbox = this.#outbox
@@ -558,8 +580,9 @@ export class ChatController<M extends UIMessage = UIMessage> {
   }
 
   /**
-   * Handles messages that `setMessages` dropped from the end of the chat, if no request has replaced them. A single
-   * message is deleted. Several messages are shown again, and the result is then false.
+   * Handles messages that `setMessages` dropped from the end of the chat, when no `sendMessage` or `regenerate` has
+   * followed to replace them. A single message is deleted. Several messages are shown again instead, because the
+   * caller's list may just have been out of date. Returns false in that case only.
    */
   #settleOmission(): boolean {
     if (!this.#omission) return true
@@ -615,7 +638,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#update()
   }
 
-  /** Returns the error of the last answer. It is the same object each time, until the user dismisses it. */
+  /**
+   * Returns the error of the last answer, or undefined if it has not failed or `clearError` has dismissed the error.
+   * Repeated calls return the same Error object, so that the UI sees no change.
+   */
   #storedError(): Error | undefined {
     const { last, status } = this.#mirror
     if (!last || (status.error === null && !last.foldError)) return undefined

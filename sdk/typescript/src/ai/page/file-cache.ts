@@ -23,8 +23,8 @@ export class FileCache {
   }
 
   /**
-   * Downloads a file for `valueOf`, unless it is cached. Also resolves if the file was deleted. Downloads that are not
-   * urgent run one at a time.
+   * Downloads a file into the cache, unless it is there already. If the session has deleted the file, resolves without
+   * caching a value. With `isUrgent` the download starts at once. Other downloads run one at a time.
    */
   load(ref: FileRef, isUrgent: boolean): Promise<void> {
     this.note(ref)
@@ -66,7 +66,7 @@ export class FileCache {
     if (ids.length > 0) this.link.session.call('discard', [...ids]).catch(() => {})
   }
 
-  /** Forgets the files for which `isUnused` is true. */
+  /** Evicts from the cache the files for whose id `isUnused` returns true. */
   forget(isUnused: (id: string) => boolean): void {
     for (const id of [...this.#files.keys()].filter(isUnused)) this.#files.delete(id)
   }

@@ -47,7 +47,10 @@ export class Follower {
     this.#wake.abort()
   }
 
-  /** Ends the delay between polls for a missing session. Call it when the page may have created the session. */
+  /**
+   * While the chat's session does not exist, the follower polls for it. This method triggers the next poll at once.
+   * Call it after a request that may have created the session.
+   */
   wake(): void {
     this.#wake.abort()
   }
@@ -97,7 +100,8 @@ export class Follower {
         if (event.type === 'gap' || event.topic === 'changed') void this.refresh()
         else if (event.topic === 'answer' && event.value.value) void this.#addProgress(event.value.value)
       }
-      // The pushes have ended. This read throws the error that tells why.
+      // The stream of pushes has ended without giving a reason. Query the session, which throws the reason, such as
+      // `session_closed`.
       if (!this.isEnded) await this.mirror.refresh()
     })
   }
@@ -108,7 +112,7 @@ export class Follower {
     if (!(await isAdded)) await this.refresh()
   }
 
-  /** Repeats some work until it succeeds, or until the follower ends. */
+  /** Runs `work`, and retries it with exponential backoff until it succeeds, `end` is called, or the user loses access to the chat. */
   async #persist(work: () => Promise<void>): Promise<void> {
     let isReported = false
     for (let ms = pauseMsMin; !this.isEnded; ms = Math.min(2 * ms, retryMsMax)) {
@@ -130,8 +134,8 @@ export class Follower {
   }
 
   /**
-   * Clears the page's copy of the chat. The next request uses a new session handle, which may belong to another user,
-   * or reach a new chat with the same id.
+   * Clears the page's copy of the chat after a logout or the end of the session. The copy must not be reused, because
+   * the next request may be made by another user, or reach a new chat with the same id.
    */
   async #startOver(): Promise<void> {
     if (!this.link.exists) return

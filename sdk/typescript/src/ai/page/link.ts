@@ -8,8 +8,8 @@ import type { BatonError, Client, Session } from '../../client.js'
 export class Link {
   session: Session<ChatSession>
   /**
-   * True once the session has responded. `session` is then not replaced until the page discards that session's
-   * messages.
+   * True once the chat's session has answered a request. While it is false, `reach` uses a new session handle for each
+   * request. It is reset when the session ends or the user logs out.
    */
   exists = false
 
@@ -21,8 +21,8 @@ export class Link {
   }
 
   /**
-   * Runs `request` on a session that may not exist yet. With `open`, the request creates a missing session. Without,
-   * the result is then undefined.
+   * Runs `request` on the chat's session, and resolves to its result. If the session does not exist, it is created if
+   * `open` is true. Otherwise the method resolves to undefined.
    */
   async reach<T>(request: (session: Session<ChatSession>) => Promise<T>, open: boolean): Promise<T | undefined> {
     if (this.exists) return request(this.session)
@@ -32,7 +32,7 @@ export class Link {
       const hasEnded = hasCode(error, 'session_closed', 'session_expired')
       if (!open && (hasEnded || hasCode(error, 'unknown_session'))) return undefined
       if (!hasEnded) throw error
-      // The request reached an earlier session with this id just as that ended. Try again, to create a new one.
+      // The previous session with this id ended just as the request arrived. Try again, which creates a new session.
       return this.#reachWithNewHandle(request, open)
     }
   }
@@ -62,7 +62,7 @@ export function isAway(error: unknown): boolean {
   )
 }
 
-/** Resolves after some milliseconds, or as soon as the signal aborts. */
+/** Resolves after `ms` milliseconds, or as soon as the signal aborts. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise(resolve => {
     const end = () => {

@@ -11,7 +11,7 @@ import { toShown, Transcript } from './transcript.js'
 export interface MirrorOptions extends Schemas {
   pageSize: number
   loadFiles: boolean
-  /** Is called after each change. */
+  /** Is called after each update of the page's copy of the chat. */
   onchange(): void
 }
 
@@ -26,9 +26,12 @@ const idle = { running: false, error: null, isOwn: true }
 export class Mirror {
   transcripts: Transcript[] = []
   queue: UIMessage[] = []
-  /** The status of the last message. */
+  /** Whether the last answer is still being written, its error text, and whether it counts as requested by this page's user. */
   status: Pick<Content, 'running' | 'error' | 'isOwn'> = idle
-  /** The id of the session's last push as of the latest refresh. Undefined until the session has responded. */
+  /**
+   * The id of the newest push that the last refresh already reflects. The page subscribes to the pushes after this id.
+   * Undefined until the session has responded.
+   */
   lastPush: string | undefined
   readonly #jobs = new Serial()
   #queued = new Map<string, UIMessage & HasFiles>()
@@ -63,14 +66,14 @@ export class Mirror {
     }))
   }
 
-  /** Opens the session unless it exists. */
+  /** Creates the chat's session and loads it, unless the session is already known to exist. */
   async open(): Promise<void> {
     if (!this.link.exists) await this.#change(() => this.#read(true))
   }
 
   /**
-   * Adds pushed chunks to the running answer. Resolves to false if this copy lacks the answer or earlier chunks, and so
-   * needs a refresh.
+   * Adds pushed chunks to the answer with the message number `number`, from the chunk index `at` on. Resolves to false
+   * if the page lacks that answer or the chunks before `at`. The caller must then call `refresh`.
    */
   addProgress({ number, at, chunks }: Progress): Promise<boolean> {
     return this.#change(async () => {
@@ -81,7 +84,7 @@ export class Mirror {
     })
   }
 
-  /** Adds a page of older messages. */
+  /** Loads up to `pageSize` messages that precede the oldest loaded one. */
   loadOlder(): Promise<void> {
     return this.#change(async () => {
       const last = this.transcripts[0]?.entry.prev
@@ -95,7 +98,8 @@ export class Mirror {
   }
 
   /**
-   * Downloads the file of a placeholder, updates the messages that refer to the file, and resolves to the file's value.
+   * Downloads the file that a placeholder URL (`baton-file:ID`) stands for, and puts its content into the messages that
+   * refer to it. Resolves to that content, such as a data URL, or to undefined if the file is unknown or deleted.
    */
   async loadFile(placeholder: string): Promise<unknown> {
     const ref = this.#refs().find(other => placeholderOf(other) === placeholder)
@@ -104,8 +108,8 @@ export class Mirror {
   }
 
   /**
-   * Drops all messages and files from this copy. Call it when the session has ended, or may have been restored to an
-   * older state.
+   * Drops all messages and files from the page's copy of the chat. Call it when the session has ended, or may have been
+   * restored to an older state.
    */
   forget(): Promise<void> {
     return this.#change(() => {
@@ -132,8 +136,8 @@ export class Mirror {
   }
 
   /**
-   * Tries once to bring this copy up to date. Resolves to false if the chat changed between the queries, so that the
-   * caller must retry.
+   * Tries once to bring the page's copy of the chat up to date. Resolves to false if the chat changed between the
+   * queries, so that the caller must retry. With `open`, a missing session is created.
    */
   async #tryRead(open: boolean): Promise<boolean> {
     const snapshot = await this.link.reach(
@@ -148,8 +152,9 @@ export class Mirror {
     const transcripts = listed.map(entry => known.get(entry.number) ?? this.#newTranscript(entry))
     const contents = await Promise.all(
       transcripts.map(async (transcript, i) => {
-        // Skip messages that cannot have changed. Only the last message grows, but one whose entry has changed may have
-        // been the last meanwhile.
+        // Do not read a loaded message again if its content cannot have changed. Only the chat's last message can grow,
+        // so read the previous and the current last message, and any whose metadata has changed: it may have been the
+        // last in between.
         const isFinal =
           transcript.message &&
           transcript !== this.last &&
@@ -163,8 +168,8 @@ export class Mirror {
     const status = contents.at(-1)
     if (status && !status.isLast) return false
     if ((transcripts.at(-1)?.length ?? 0) > (status?.length ?? Infinity)) {
-      // The page has more chunks than the session, because a full chat could not store the end of the answer. Read the
-      // answer again.
+      // The page has more chunks than the session, because the chat reached its storage limit before the last pushed
+      // chunks were stored. Read the answer again.
       this.transcripts = this.transcripts.filter(transcript => transcript !== transcripts.at(-1))
       return false
     }
@@ -181,7 +186,11 @@ export class Mirror {
     return true
   }
 
-  /** Returns `latest`, preceded by the current entries of the older messages that the page has already loaded. */
+  /**
+   * Returns the metadata of all messages that the page should show: the older messages back to the oldest loaded one,
+   * followed by `latest`. `hasRemovals` means that messages were removed since the last refresh, so the older ones must
+   * be listed again.
+   */
   async #listKnown(latest: Entry[], hasRemovals: boolean): Promise<Entry[]> {
     const known = this.transcripts.map(transcript => transcript.entry)
     const last = latest[0]?.prev ?? 0
@@ -202,8 +211,8 @@ export class Mirror {
   }
 
   /**
-   * Reads the items that `transcript` lacks, and rebuilds its message. `isNews` is false when loading history, which
-   * does not trigger the page's callbacks.
+   * Fetches the content that the page's copy of a message lacks, rebuilds the message, and resolves to the last reply
+   * of the query `content`. `isNews` is false when loading history, which does not trigger callbacks such as `onData`.
    */
   async #catchUp(transcript: Transcript, isNews: boolean): Promise<Content> {
     const { entry, items } = transcript
@@ -211,8 +220,8 @@ export class Mirror {
       transcript.add(items.length, added),
     )
     if (!isNews && !transcript.message) transcript.skipNews(content.running)
-    // Download files before the message is shown, except for data URLs, which can follow later. A new answer waits for
-    // those too, as with the AI SDK alone.
+    // Download a message's files before showing it. Attachments (data URLs) may load later, except in a newly arriving
+    // answer, where the application expects real URLs, as it would get without Baton.
     const waitsForURLs = isNews && entry.role === 'assistant'
     const needed = items
       .slice(transcript.length)

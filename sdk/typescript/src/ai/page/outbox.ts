@@ -15,8 +15,8 @@ export interface Unsent extends Seen {
   /** For an edit: the number of the first message to replace. All later messages are replaced too. */
   replaces?: number | undefined
   /**
-   * A `held` message is not being sent: it was refused, stopped, or added by `setMessages`. It is sent with the next
-   * request.
+   * `sending` means that the message's request is under way. `held` means that the message waits to be sent along with
+   * the user's next message, because its own request failed or was stopped, or because `setMessages` added it.
    */
   state: 'sending' | 'held'
   error?: Error | undefined
@@ -28,7 +28,7 @@ export interface Unsent extends Seen {
   fileIds?: string[]
 }
 
-/** Keeps a user's messages until the chat has them. */
+/** Holds the messages that a user has written until the chat's session has stored them. */
 export class Outbox {
   items: Unsent[] = []
 
@@ -54,9 +54,10 @@ export class Outbox {
     this.items = this.items.filter(item => !items.includes(item))
   }
 
-  /** Drops messages that the user has given up, with their files. */
+  /** Removes unsent messages from the outbox, aborts their uploads, and deletes the files that were already uploaded for them. */
   discard(items: readonly Unsent[]): void {
-    // Of several messages that are sent together, only the last has `sending`.
+    // `sending`, the upload's AbortController, may be unset: of several messages that are sent together, only the last
+    // has one.
     for (const item of items) item.sending?.abort()
     this.drop(items)
     this.files.discard(items.flatMap(item => item.fileIds?.splice(0) ?? []))

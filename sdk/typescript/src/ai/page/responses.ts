@@ -27,8 +27,8 @@ export class Responses {
   ) {}
 
   /**
-   * The next response to send, or undefined if none can be sent now. Drops responses that their tool calls no longer
-   * wait for.
+   * The next tool approval or result to send, or undefined if there is none or the answer is still running. Reading
+   * this property also drops responses that are no longer needed, as when another tab has answered the tool call.
    */
   get next(): Pending | undefined {
     const { last, status } = this.mirror
@@ -39,7 +39,10 @@ export class Responses {
     return status.running ? undefined : this.#pending[0]
   }
 
-  /** Whether every waiting tool call has a response here, so that the answer will continue once they are sent. */
+  /**
+   * Whether this page has an approval or result ready for every tool call that waits for one, so that the answer will
+   * continue once they are sent.
+   */
   get areComplete(): boolean {
     return this.next !== undefined && this.mirror.last!.calls.filter(isWaiting).every(call => this.has(call))
   }
@@ -48,7 +51,10 @@ export class Responses {
     return this.#pending.some(({ transcript, at }) => transcript === this.mirror.last && at === call.at)
   }
 
-  /** Queues a response to an open tool call of the last answer. Further responses to the same call are ignored. */
+  /**
+   * Queues a response to an open tool call of the last answer. Further responses to the same call are ignored. `body`
+   * is the application's custom request data, which is sent with the response.
+   */
   add(call: OpenCall, response: ToolResponse, body: unknown): void {
     if (!this.has(call)) this.#pending.push({ transcript: this.mirror.last!, at: call.at, response, body })
   }
@@ -79,7 +85,8 @@ export class Responses {
   async send(pending: Pending): Promise<void> {
     const { transcript, response, body } = pending
     if (!pending.split) {
-      // Leave room for `body` in the call's input.
+      // Move data into files until the tool response fits in 700 KiB. The same request must also carry `body`, of up to
+      // 256 KiB.
       const split = splitValue(response, 700 << 10)
       await this.files.store(split.files)
       pending.split = split
@@ -92,12 +99,13 @@ export class Responses {
         body,
       })
     } catch (error) {
-      // These two codes mean that another tab has already responded, or has sent a new message.
+      // Ignore the errors that mean that the response is no longer needed: another tab has sent a new message
+      // (`not_last`), or has already answered the tool call (`not_waiting`).
       if (!hasCode(error, 'not_last', 'not_waiting')) throw error
     }
   }
 
-  /** Returns the transcript's message with the unsent responses applied, so that the page shows them at once. */
+  /** Returns the transcript's message with the unsent tool approvals and results applied, so that the page shows them at once. */
   show(transcript: Transcript): UIMessage {
     const message = transcript.message!
     const pending = this.#pending.filter(other => other.transcript === transcript)

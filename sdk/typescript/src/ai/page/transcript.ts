@@ -5,16 +5,19 @@ import { type FileRef, filesOf, toPassiveURL, withFiles } from '../files.js'
 import { Fold, type Schemas } from '../fold.js'
 import type { FileCache } from './file-cache.js'
 
-/** A page's copy of one stored message: its raw items, and the UIMessage that is built from them. */
+/**
+ * A page's copy of one stored message: its content as stored (for an answer, a list of chunks), and the UIMessage that
+ * is built from that content.
+ */
 export class Transcript {
-  /** The message, or the chunks of the answer. The array only grows. */
+  /** The message's content as stored: the chunks of an answer, or a single UIMessage for any other role. The array only grows. */
   readonly items: any[] = []
   /** The message built from `items`, as a new object after each change. Undefined until the first `build`. */
   message: UIMessage | undefined
   calls: readonly OpenCall[] = []
-  /** Why the AI SDK has refused a chunk. */
+  /** The error with which the AI SDK rejected one of this answer's chunks while building the message, if any. */
   foldError: Error | undefined
-  /** The number of items that `message` includes. */
+  /** How many elements of `items` have been applied to `message` so far. */
   length = 0
   /** The chunks from this index on have not been passed to the page's callbacks. */
   #reported = 0
@@ -31,14 +34,17 @@ export class Transcript {
   }
 
   /**
-   * Whether this is an answer without its final `finish` chunk, as after a restore. An answer that is being imported
-   * does not count.
+   * Whether this is an answer that lacks its final `finish` chunk, for example because the session was restored from a
+   * backup taken in mid-answer. False for an answer that `importChat` is still storing.
    */
   get isCut(): boolean {
     return this.entry.role === 'assistant' && !['finish', 'part'].includes(this.items.at(-1)?.type)
   }
 
-  /** Adds items from the index `at` on. It returns false, and does nothing, if earlier ones are missing. */
+  /**
+   * Appends `items`, which start at the index `at` of the message's content, and skips those that are already here.
+   * Returns false, and adds nothing, if that would leave a gap.
+   */
   add(at: number, items: readonly unknown[]): boolean {
     if (at > this.items.length) return false
     for (const item of items.slice(this.items.length - at)) this.items.push(item)
@@ -46,14 +52,15 @@ export class Transcript {
   }
 
   /**
-   * Keeps the chunks loaded so far from being passed to the page's callbacks. With `isRunning`, those since the last
-   * `start` chunk are still passed.
+   * Marks the chunks loaded so far as history, so that they do not trigger callbacks such as `onData`. If the answer is
+   * still being written (`isRunning`), the chunks of its current run, from the last `start` chunk on, still trigger
+   * them.
    */
   skipNews(isRunning: boolean): void {
     this.#reported = isRunning ? this.items.findLastIndex(chunk => chunk.type === 'start') : this.items.length
   }
 
-  /** Returns the chunks that `build` has added since the last call. */
+  /** Returns the answer's chunks that `message` includes but the page's callbacks have not seen yet, and marks them as seen. */
   takeNews(): Placed[] {
     const from = this.#reported
     this.#reported = Math.max(from, this.length)

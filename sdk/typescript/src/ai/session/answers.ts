@@ -7,7 +7,10 @@ import { dequeue } from './queue.js'
 import type { ChatTx, Submission } from './schema.js'
 import { planSweep } from './sweep.js'
 
-/** Adds a user's message, and begins its answer if it needs one. No answer may be running. */
+/**
+ * Appends a user's message to the history, and starts the model's answer if `needsAnswer` is set. Must not be called
+ * while an answer is running.
+ */
 export async function accept(tx: ChatTx, { message, identity, body, needsAnswer }: Submission): Promise<void> {
   await abandonCalls(tx)
   await addMessage(tx, message.id, 'user', message)
@@ -20,7 +23,10 @@ export async function addAnswer(tx: ChatTx, identity: string, body: unknown): Pr
   startTask(tx, identity, body)
 }
 
-/** Starts a new task that continues the last answer. A `start` chunk marks where that task's chunks begin. */
+/**
+ * Starts a new task that continues the last answer. A `start` chunk marks where that task's chunks begin. `body` is the
+ * page's custom request data, for the function passed to `defineChat`.
+ */
 export async function resumeAnswer(tx: ChatTx, body: unknown): Promise<void> {
   await addChunks(tx, [{ type: 'start' }])
   tx.state.resumedAt = tx.state.length
@@ -49,12 +55,18 @@ export async function endAnswer(tx: ChatTx, error: string | null): Promise<void>
   tx.state.error = error
 }
 
-/** Records in the state that the last answer has ended. Stores no `finish` chunk yet, because the chat may be full. */
+/**
+ * Marks the last answer as ended in the session's state, without storing its `finish` chunk, because the chat may have
+ * reached its storage limit. `storeDeferredEnd` stores that chunk later.
+ */
 export function deferEnd({ state }: ChatTx): void {
   state.unstoredEndAt = `${state.last}:${state.length}`
 }
 
-/** Stores the final chunks that `deferEnd` has postponed, if any. Call it before anything that continues the answer. */
+/**
+ * If the last answer ended without its final chunks, as when the chat's storage was full, stores them now: errors for
+ * its open tool calls, and a `finish` chunk. Call this function before anything that continues the answer.
+ */
 export async function storeDeferredEnd(tx: ChatTx): Promise<void> {
   const { state } = tx
   if (state.unstoredEndAt !== `${state.last}:${state.length}`) return
@@ -78,7 +90,7 @@ export async function serveQueue(tx: ChatTx): Promise<void> {
   await planSweep(tx)
 }
 
-/** Calls `serveQueue`, unless the last answer waits for an approval or a tool result from a page. */
+/** Starts answering the queued messages, unless the last answer waits for an approval or a tool result from a page. */
 export async function serveQueueUnlessWaiting(tx: ChatTx): Promise<void> {
   if (!tx.state.openCalls.some(isWaiting)) await serveQueue(tx)
 }

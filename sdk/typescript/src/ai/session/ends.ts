@@ -15,7 +15,7 @@ export interface Usage {
 export interface AnswerEnd {
   /** The id of the answer's message. An answer that continues, as after an approval, ends again with the same id. */
   id: string
-  /** The user who requested the answer, or the empty string. */
+  /** The identity of the user who requested the answer, or '' if the caller had no identity. */
   identity: string
   /**
    * How the answer has ended. `waiting` means that it needs an approval or a tool result from a page. `stopped`
@@ -43,7 +43,7 @@ export class Ends {
     return wasRunning
   }
 
-  /** Runs `onAnswerEnd` in this transaction. */
+  /** Calls the app's `onAnswerEnd` hook for the last answer, within the transaction `tx`. */
   async report(tx: ChatTx, outcome: AnswerEnd['outcome']): Promise<void> {
     const end = await takeEnd(tx, outcome)
     await this.hook?.(tx, end)

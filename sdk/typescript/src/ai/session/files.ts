@@ -12,7 +12,7 @@ import {
 } from '../files.js'
 import type { ChatReaders, ChatTx, Owner } from './schema.js'
 
-/** How long an uploaded file is kept before a message must refer to it. */
+/** How long an uploaded file is kept if no message refers to it. */
 export const looseMs = 3_600_000
 const looseMax = 256
 
@@ -54,7 +54,10 @@ export async function readPiece(files: ChatReaders, id: string, index: number): 
   return bytes && Buffer.from(bytes).toString('base64')
 }
 
-/** Throws unless the list of files in an item from a page is well-formed, and within the limits. */
+/**
+ * Validates `batonFiles`, the list of files in a message or tool result that a page has sent. Throws `bad_payload` if
+ * the list is malformed, and `too_large` if the files are too many or too large.
+ */
 export function checkFileRefs(item: HasFiles): void {
   const refs = filesOf(item)
   if (!Array.isArray(refs) || !refs.every(isFileRef))
@@ -92,10 +95,7 @@ export async function discardFiles(tx: ChatTx, ids: readonly string[]): Promise<
   for (const id of ids) if ((await tx.looseFiles.get(String(id))) !== undefined) tx.looseFiles.set(id, 0)
 }
 
-/**
- * Deletes the last remaining piece of an unused file. If no piece is left, also deletes the file's record, and resolves
- * to true.
- */
+/** Deletes one stored piece from the end of an unused file. Resolves to true if the whole file, including its metadata, is now gone. */
 export async function deletePiece(tx: ChatTx, id: string): Promise<boolean> {
   const record = (await tx.fileRecords.get(id))!
   const pieces = record.pieces - 1

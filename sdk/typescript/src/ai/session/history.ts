@@ -61,7 +61,10 @@ export function mayRead({ state }: ChatView, number: number): boolean {
   return number >= 1 && number <= state.last && !state.removed.some(([from, to]) => from <= number && number <= to)
 }
 
-/** Yields the entries from the number `from` back to the first. It reads `pageSize` of them at a time. */
+/**
+ * Yields the metadata of the chat's messages, newest first, starting at the message number `from`. Reads `pageSize`
+ * entries from storage at a time.
+ */
 export async function* entriesBack(history: ChatReaders, from: number, pageSize: number): AsyncGenerator<Entry, void> {
   for (let next = from; next > 0;) {
     const { items } = await history.messages.read({ before: next + 1, reverse: true, limit: pageSize })
@@ -74,7 +77,7 @@ export async function* entriesBack(history: ChatReaders, from: number, pageSize:
   }
 }
 
-/** Returns up to `limit` entries that end with the number `last`, oldest first. */
+/** Returns the metadata of up to `limit` consecutive messages, oldest first, ending with the message numbered `last`. */
 export async function readEntries(history: ChatReaders, last: number, limit: number): Promise<Entry[]> {
   const entries: Entry[] = []
   for await (const entry of entriesBack(history, last, limit)) {
@@ -84,7 +87,10 @@ export async function readEntries(history: ChatReaders, last: number, limit: num
   return entries.reverse()
 }
 
-/** Returns a page of the content of a message, from the index `from` on. */
+/**
+ * Reads the stored items (an answer's chunks, or else one UIMessage) of the message `number`, from the index `from` on.
+ * `more` is true if they did not all fit into one read.
+ */
 export async function readContent(
   history: ChatReaders,
   number: number,
@@ -97,8 +103,9 @@ export async function readContent(
 }
 
 /**
- * Returns the answer's chunks from the index `from` on, as found in its task's output. Reads the output backwards, only
- * as far as needed.
+ * Returns an answer's chunks from the index `from` on, taken from `output`, the list of what the answer's task has
+ * emitted. That list includes recent chunks that are not in the history yet. It is read backwards, only as far as
+ * needed.
  */
 export async function readTail(output: ListReader<TaskOutput>, from: number): Promise<Chunk[]> {
   let tail: Chunk[] = []
@@ -111,9 +118,11 @@ export async function readTail(output: ListReader<TaskOutput>, from: number): Pr
     } of page.items) {
       const progress: Progress | undefined = value
       before = number
-      // An empty output marks the start of another attempt, which saves the chunks emitted before it.
+      // An output without a value only marks a retry of the task. Keep reading, because a retry keeps the chunks
+      // emitted before it.
       if (!progress) continue
-      // The chunks between this output and `tail` were never saved, so drop those after the gap.
+      // `tail` holds the later chunks collected so far. If they do not directly follow this output's chunks, drop them,
+      // because the result must have no gap.
       if (progress.at + progress.chunks.length !== tailAt) tail = []
       tailAt = progress.at
       tail = [...progress.chunks.slice(Math.max(0, from - progress.at)), ...tail]

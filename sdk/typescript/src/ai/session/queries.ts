@@ -1,4 +1,4 @@
-// What pages and back ends read of a chat.
+// The query handlers with which browsers and back ends read a chat.
 import type { UIMessage } from 'ai'
 import type { Content, Entry } from '../chunks.js'
 import { readPiece } from './files.js'
@@ -8,15 +8,18 @@ import type { ChatView } from './schema.js'
 
 const entriesMax = 1000
 /**
- * If the JSON of the stored chunks is longer than this, a reply of `content` has no room for a running answer's unsaved
- * chunks.
+ * A size threshold for replies of the query `content`, in JSON characters. If the stored chunks in a reply exceed it, a
+ * running answer's newest chunks, which are not in the history yet, are left for the next reply.
  */
 const pageLengthMax = 200 << 10
 
 export const queries = {
   title: (view: ChatView): string => view.state.title,
 
-  /** Lists the latest messages, and the ids of those in the queue. */
+  /**
+   * Returns the metadata of the latest `limit` messages, the ids of the queued messages, and a counter that grows
+   * whenever messages are removed.
+   */
   async status(
     view: ChatView,
     { limit }: { limit: number },
@@ -29,12 +32,15 @@ export const queries = {
     }
   },
 
-  /** Lists up to 1,000 messages that end with the number `last`, or with the last message. */
+  /** Returns the metadata of up to `limit` messages (at most 1,000), oldest first, ending with the message numbered `last`. */
   entries(view: ChatView, { last = view.state.last, limit }: { last?: number; limit: number }): Promise<Entry[]> {
     return readEntries(view, last, Math.min(limit, entriesMax))
   },
 
-  /** Returns the items of a message from the index `from` on. A message that was removed has none. */
+  /**
+   * Returns the stored items (an answer's chunks, or else one UIMessage) of the message `number`, from the index `from`
+   * on. A removed message has no items.
+   */
   async content(view: ChatView, { number, from }: { number: number; from: number }): Promise<Content> {
     const { last, error, asker } = view.state
     const isLast = number === last

@@ -30,8 +30,8 @@ export async function enqueue(tx: ChatTx, submission: Submission): Promise<void>
     throw new AppError('queue_full', 'too many messages wait for their answers: send this one again later')
   }
   await attachFiles(tx, [message], message.id)
-  // Record the sender's access, so that `dequeue` notices a revocation. A back end is not a member, and needs no such
-  // check.
+  // Record the sender's current access, so that `dequeue` can drop the message if that access is revoked meanwhile.
+  // `tx.member` is unset for a call from a back end, which needs no such check.
   tx.queued.set(message.id, { ...submission, access: tx.member && (await markAccess(tx, identity)) })
   tx.state.queue = queue
 }
@@ -48,7 +48,10 @@ export async function unqueue(tx: ChatTx, id: string) {
   return submission
 }
 
-/** Takes out the next message whose sender still has access, and drops those before it. */
+/**
+ * Removes and returns the first queued message whose sender still has access to the chat, or undefined if there is
+ * none. Messages ahead of it, whose senders have lost access, are dropped.
+ */
 export async function dequeue(tx: ChatTx): Promise<Submission | undefined> {
   for (const { id } of tx.state.queue) {
     const { access, ...submission } = await unqueue(tx, id)

@@ -7,7 +7,7 @@ import type { ChatTx } from './schema.js'
 /** How many of the latest messages are searched for a message to change or remove. */
 const searchMax = 4000
 
-/** Yields the entries from the last to the first. It throws `too_old` beyond the latest 4,000. */
+/** Yields the metadata of the chat's messages, newest first. Throws `too_old` if the caller iterates past `searchMax` messages. */
 export async function* searchBack(tx: ChatTx): AsyncGenerator<Entry, void> {
   let searched = 0
   for await (const entry of entriesBack(tx, tx.state.last, 200)) {
@@ -20,12 +20,13 @@ export async function findEntry(tx: ChatTx, id: string): Promise<Entry | undefin
   for await (const entry of searchBack(tx)) if (entry.id === id) return entry
 }
 
-/** Removes a message and all later ones. No answer may be running. */
+/** Removes the message `first` and all later ones. The caller must cancel a running answer beforehand. */
 export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
   const { state } = tx
   await noteRemoval(tx, first, state.last)
   state.last = first.prev
-  // The length of the new last message is unknown here. The call `continue` gets it from the page.
+  // `state.length` counts the chunks of the last message. For the message that is now last, the count is unknown, so
+  // use 0. A request to continue that message supplies the count.
   state.length = 0
   state.resumedAt = 0
   state.body = null
@@ -37,7 +38,10 @@ export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
   await changeEntry(tx, state.last, { error: undefined })
 }
 
-/** Removes the messages with these ids, and leaves all others. It ignores unknown ids. None may be that of a running answer. */
+/**
+ * Removes the messages with these ids from the history, and ignores unknown ids. If one of them is a running answer,
+ * the caller must cancel it beforehand.
+ */
 export async function removeMessages(tx: ChatTx, ids: ReadonlySet<string>): Promise<void> {
   const missing = new Set(ids)
   let successor: Entry | undefined

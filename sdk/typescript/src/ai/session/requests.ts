@@ -1,4 +1,5 @@
-// The calls that pages make, and the one with which the app starts an answer. Each returns the number of the last message.
+// The handlers of the requests that change a chat, such as sending a message or stopping an answer. Each returns the
+// number of the chat's last message.
 import { generateId, isDeepEqualData, safeValidateUIMessages, type UIMessage } from 'ai'
 import { AppError } from '../../index.js'
 import { chunkForResponse, isWaiting, type ToolResponse } from '../calls.js'
@@ -23,9 +24,15 @@ import { findEntry, removeAll, removeFrom, removeMessages, searchBack } from './
 import type { ChatTx } from './schema.js'
 import { planSweep, sweep } from './sweep.js'
 
-/** A user's request to a chat, as the app's hook gets it. `body` comes from the page, and is not validated. */
+/**
+ * A user's request to a chat, as passed to the `onRequest` hook of `defineChat`. `body` is custom data from the page,
+ * such as the option `body` of `sendMessage`, and is not validated.
+ */
 export type UserRequest =
-  /** A new message, or one that replaces an earlier one. A large file has a placeholder as its URL. */
+  /**
+   * The user sends a new message, or edits an earlier one. In `message`, the URL of a large attachment is a placeholder
+   * (`baton-file:ID`) instead of the data.
+   */
   | { type: 'send' | 'edit'; message: UIMessage; body: any }
   /**
    * A request without a new message: to write an answer again, to extend it, or to add an approval or a tool result to
@@ -38,8 +45,8 @@ export type UserRequest =
 export type RequestHook = (tx: ChatTx, request: UserRequest) => unknown
 
 /**
- * How much of the chat a page has: `last` is the number of its last message, and `seen` counts the items that it has of
- * that message.
+ * How much of the chat a page has received, so that the session can refuse changes from an outdated page. `last` is the
+ * number of the page's last message, and `seen` is how many chunks of that message the page has.
  */
 export interface Seen {
   last: number
@@ -47,7 +54,11 @@ export interface Seen {
 }
 
 export interface SubmitInput extends Partial<Seen> {
-  /** The user's message. If `last` is set, this is an edit, which replaces stored messages. */
+  /**
+   * The user's message. It is appended to the chat, unless the input also has `last`, the number of the last message
+   * that the page has seen. That field marks the request as an edit, which replaces a stored message and all later
+   * ones.
+   */
   message: UIMessage & HasFiles
   /** The id of the first message that an edit replaces. The default is the id of `message`. */
   replaces?: string | undefined
@@ -55,28 +66,32 @@ export interface SubmitInput extends Partial<Seen> {
   /** Whether the model should answer the message. The default is true. */
   needsAnswer?: boolean
   /**
-   * True if the page still showed a running answer when the user sent the message. The message then waits in the queue
-   * for open tool calls, instead of ending them.
+   * True if the page still showed a running answer when the user sent the message. If that answer now waits for a tool
+   * approval or result, the message stays queued behind it. Without this flag, the message would cancel those tool
+   * calls.
    */
   waits?: boolean | undefined
 }
 
-/** The input of the call `startAnswer`. */
+/** The input of the call `startAnswer`, with which server code makes the model answer without a request from a page. */
 export interface StartInput {
-  /** The text of a message with the role user, which the model answers. Without it, the model gets the chat as it is. */
+  /** Text to append to the chat as a user message, which the model then answers. If omitted, the model answers the existing history. */
   text?: string
   /**
    * The metadata of the message made from `text`. A page can use it to tell that message from those that its user
    * wrote.
    */
   metadata?: unknown
-  /** The `body` and the `identity` that the chat's function gets. The default identity is that of the caller. */
+  /**
+   * `body` (any custom data) and `identity` (the user to answer for) are passed to the function given to `defineChat`,
+   * in its second argument. `identity` defaults to the caller's.
+   */
   body?: unknown
   identity?: string
 }
 
 export interface RespondInput {
-  /** The answer's id, and the number of its chunks that the page has. */
+  /** `id` is the message id of the answer that made the tool calls. `seen` is how many of its chunks the page has received. */
   id: string
   seen: number
   responses: (ToolResponse & HasFiles)[]
@@ -87,8 +102,8 @@ export interface StopInput {
   number?: number | undefined
   next?: string | undefined
   /**
-   * Postpones storing the answer's final chunks, because the chat is full. The session cannot verify this claim, so the
-   * answer must end either way.
+   * Set by a page whose first stop request failed because the chat's storage is full. The answer is then stopped
+   * without storing its final chunks. A false claim gains nothing: the answer and its open tool calls still end.
    */
   isFull?: boolean
 }
@@ -104,7 +119,10 @@ export class Requests {
     private readonly ends: Ends,
   ) {}
 
-  /** Adds a user's message, or queues it while an answer is running. It does nothing if the chat has that message. */
+  /**
+   * Adds a user's message, or queues it while an answer is running. Sending the same message again has no effect.
+   * Resolves to the number of the chat's last message.
+   */
   async submit(tx: ChatTx, input: SubmitInput): Promise<number> {
     const { message, body, last, seen, replaces, needsAnswer = true, waits } = input
     await checkMessage(message)
@@ -129,8 +147,9 @@ export class Requests {
   }
 
   /**
-   * Starts an answer on behalf of the app. With `text`, the new message is queued behind a running answer or one that
-   * waits for the user.
+   * Starts an answer at the request of server code. With `input.text`, a user message is added first, and is queued if
+   * the last answer is still running or waits for a tool response. Without `input.text`, the call fails in those two
+   * cases.
    */
   async startAnswer(tx: ChatTx, input?: StartInput | null): Promise<number> {
     const { text, metadata, body, identity = tx.identity } = input ?? {}
@@ -151,7 +170,11 @@ export class Requests {
     return tx.state.last
   }
 
-  /** Replaces an answer, or all that follows a user's message, by a new answer. */
+  /**
+   * Generates an answer again. If `id` names an answer, that answer and all later messages are replaced. If it names a
+   * user message, all messages after it are replaced. `seen` tells how much of the chat the page has, and the call
+   * fails if that is out of date.
+   */
   async regenerate(tx: ChatTx, { id, body, ...seen }: Seen & { id: string; body?: unknown }): Promise<number> {
     const target = await findSeen(tx, id, seen)
     const first = target.role === 'assistant' ? target : await findSuccessor(tx, target)
@@ -168,7 +191,8 @@ export class Requests {
    * repeated request is harmless.
    */
   async continue(tx: ChatTx, { id, seen, body }: { id: string; seen: number; body?: unknown }): Promise<number> {
-    // Refuse a string such as '5', which would find the same content as 5, but not equal `state.length`.
+    // `seen` must have the type number. A string such as '5' would work in the storage key below, but fail the
+    // comparison with `state.length`, and so wrongly clear the open tool calls.
     if (!Number.isSafeInteger(seen)) throw new AppError('bad_payload', 'seen is the number of chunks that the page has')
     const { last } = tx.state
     const entry = await readLastAnswer(tx, id)
@@ -176,7 +200,8 @@ export class Requests {
       (await tx.content.get(contentKey(last, seen))) && (await readContent(tx, last, seen)).items.length === 0
     if (tx.task('answer') || !isWhole) return last
     if (tx.state.length !== seen) {
-      // The messages after this answer were removed, which has reset `state.length`.
+      // `state.length`, the last message's number of chunks, was reset when the messages after this answer were
+      // removed. Restore it from `seen`, which was checked against the stored chunks above.
       tx.state.length = seen
       tx.state.openCalls = []
     }
@@ -242,8 +267,9 @@ export class Requests {
   }
 
   /**
-   * Removes messages from the history and from the queue. With `last`, throws `chat_changed` unless the page is up to
-   * date.
+   * Removes the messages with these `ids` from the history and the queue. The optional `last` and `seen` are the number
+   * of the page's last message, and how many chunks of it the page has. If they are out of date, the call throws
+   * `chat_changed`.
    */
   async remove(tx: ChatTx, { ids, last, seen }: Partial<Seen> & { ids: string[] }): Promise<number> {
     if (!Array.isArray(ids) || ids.length > removedIdsMax)
@@ -261,8 +287,8 @@ export class Requests {
   }
 
   /**
-   * Removes all messages. With `seen`, throws `chat_changed` if the history or the queue has messages that the page has
-   * not seen.
+   * Removes all messages. The optional `seen` describes what the page has received. If it is given, the call throws
+   * `chat_changed` if the history or the queue has messages that the page has not seen.
    */
   async clear(tx: ChatTx, seen?: (Seen & { queue: string[] }) | null): Promise<number> {
     if (seen && !(hasSeenAll(tx, seen) && tx.state.queue.every(({ id }) => seen.queue?.includes(id))))
@@ -273,8 +299,8 @@ export class Requests {
   }
 
   /**
-   * Completes a request: notifies pages, and runs the app's hook, which so sees the request's effects. If the hook
-   * throws, the request is rolled back.
+   * Completes a request: notifies pages of the change, and runs the app's `onRequest` hook, which sees the changed
+   * chat. If the hook throws, the request is rolled back. Resolves to the number of the chat's last message.
    */
   async #finish(tx: ChatTx, request: UserRequest): Promise<number> {
     tx.push('changed')
@@ -314,7 +340,8 @@ async function checkMessage(message: UIMessage & HasFiles): Promise<void> {
   if (urls.some(url => isPlaceholder(url) && !filesOf(message).some(ref => placeholderOf(ref) === url))) {
     throw invalidMessage('it has the placeholder of a file that is not in this chat: pass the result of loadFile')
   }
-  // Only the URL of a file part may be a placeholder, so the app's hook sees all text.
+  // Allow file placeholders only as the URLs of file parts. Otherwise a user could hide text in a file, where the model
+  // would read it but the app's `onRequest` hook would not.
   const text = JSON.stringify(message)
   const isOnlyURL = (placeholder: string) =>
     text.split(placeholder).length - 1 === urls.filter(url => url === placeholder).length
@@ -356,8 +383,8 @@ function chatChanged(): AppError {
 }
 
 /**
- * Resolves to the entry of the message `id`. Throws `chat_changed` if the message is gone, or the page is not up to
- * date.
+ * Resolves to the metadata of the message `id`. Throws `chat_changed` if the message is gone, or if `seen`, which tells
+ * how much of the chat the page has received, is out of date.
  */
 async function findSeen(tx: ChatTx, id: string, seen: Seen): Promise<Entry> {
   const entry = hasSeenAll(tx, seen) ? await findEntry(tx, id) : undefined

@@ -11,7 +11,7 @@ export type Owner = number | string
 
 export interface FileRecord {
   size: number
-  /** The number of pieces that are stored. */
+  /** How many pieces of the file are stored so far. Each piece but the last has `pieceBytes` bytes. */
   pieces: number
   owners: Owner[]
 }
@@ -38,7 +38,10 @@ export interface StepUsage {
 export const collections = {
   /** The metadata of the messages. Each links to its predecessor by `prev`, which skips removed messages. */
   messages: list<Omit<Entry, 'number'>>(),
-  /** Has the content of each message in pieces. A key has the message's number, and the index at which the piece ends. */
+  /**
+   * The content of the messages. Each value is a batch of an answer's chunks, or holds a single UIMessage. Its key is
+   * `NUMBER:END`: the message's number, and the index just after the batch's last item.
+   */
   content: map<any[]>(),
   queued: map<Submission & { access: AccessMark | undefined }>(),
   fileRecords: map<FileRecord>(),
@@ -52,16 +55,20 @@ export const state = {
   title: '',
   /** The number of the message from which the title was taken. */
   titleFrom: 0,
-  /** The number of the last message, and how many chunks of it are in `content`. */
+  /** `last` is the number of the chat's last message, or 0 if the chat is empty. `length` counts that message's stored chunks. */
   last: 0,
   length: 0,
   /** The tool calls of the last message that have no result. */
   openCalls: [] as readonly OpenCall[],
-  /** How many chunks the last answer had when it was last resumed by `respond` or `continue`, or 0. */
+  /**
+   * How many chunks the last answer had when it last resumed, after a tool response or a request to continue. 0 if it
+   * never resumed. A page that has fewer chunks counts as out of date.
+   */
   resumedAt: 0,
   /**
-   * Identifies, as `last:length`, an answer that has ended without storing its final chunks. Its open tool calls must
-   * neither run nor accept a response.
+   * Marks an answer that ended without storing its final chunks, as when the chat's storage was full. The value is the
+   * answer's message number and chunk count, as in '7:42', or '' for none. That answer's open tool calls must neither
+   * run nor accept a response.
    */
   unstoredEndAt: '',
   /** The identity of the user who last requested an answer, and the `body` of that request. */
@@ -74,7 +81,7 @@ export const state = {
   queue: [] as { id: string; identity: string; bytes: number }[],
   /** The ranges of removed messages whose content has yet to be deleted. They include both ends. */
   removed: [] as [from: number, to: number][],
-  /** Counts removals, so that pages notice them. */
+  /** Grows whenever messages are removed. A page that sees a new value checks which of its loaded messages still exist. */
   removals: 0,
 }
 

@@ -5,15 +5,15 @@ import { deletePiece, looseMs, releaseFiles } from './files.js'
 import type { ChatTx } from './schema.js'
 
 /**
- * How many bytes one sweep may delete. A node counts deleted items as read, and lets a handler read 16 MiB and change
- * 4,096 items.
+ * How many bytes one run of `sweep` may delete. This keeps the run within a handler's limits: 4,096 changed items, and
+ * 16 MiB of reads, which include deleted items.
  */
 const budgetBytes = 4 << 20
 /** The fixed cost that each read or change takes from a sweep's budget, in addition to the size of its data. */
 const operationBytes = 8 << 10
 /**
- * While messages wait behind a running answer, the alarm checks the queue at this interval. An answer of a full chat can end
- * without serving the queue; see `deferEnd`.
+ * How often the alarm `sweep` checks whether queued messages can be answered. Normally the end of an answer starts the
+ * next one, but not if the answer ended while the chat's storage was full.
  */
 const queueCheckMs = 60_000
 

@@ -1,4 +1,5 @@
-// The internal calls, with which the task of an answer and a back end's import add to the history.
+// The handlers that write to a chat's history for the task that generates an answer, and for `importChat`. Pages cannot
+// call them.
 import { AppError } from '../../index.js'
 import type { Chunk } from '../chunks.js'
 import type { Appendix } from '../transfer.js'
@@ -7,7 +8,7 @@ import { addChunks, addMessage } from './history.js'
 import { answerRunning, checkId } from './requests.js'
 import type { ChatTx, StepUsage } from './schema.js'
 
-/** The input of the call `save`. */
+/** The input of the call `save`, which appends `chunks` to the running answer. `at` must equal the number of chunks stored so far. */
 export interface Save {
   at: number
   chunks: Chunk[]

@@ -27,13 +27,16 @@ import { StepBudget } from './steps.js'
  */
 export interface Turn {
   messages: ModelMessage[]
-  /** Aborts when the user stops the answer, or when this app may no longer run the answer's task. */
+  /**
+   * Aborts when the user stops the answer, or when this process must give up the task that writes the answer, as after
+   * losing its connection to the cluster.
+   */
   abortSignal: AbortSignal
-  /** The `stopWhen` of `defineChat`, if it has one. */
+  /** The condition that ends the model's loop of tool calls. Set only if `defineChat` was given the option `stopWhen`. */
   stopWhen?: StopCondition<any, any>
   /**
-   * Records which tools run in pages. After a crash, it also prevents a model step that would not have happened without
-   * the crash.
+   * Notes which tools have no `execute` function, and so run in the browser. When an answer resumes after a crash, this
+   * callback also blocks the next model call if the answer should end first, as when `stopWhen` is met.
    */
   onStepStart(event: { tools: any }): Promise<void>
   /** Makes a tool call durable before it runs. */
@@ -41,30 +44,43 @@ export interface Turn {
     toolCall: { toolCallId: string; toolName: string; input: unknown }
     messages: object
   }): Promise<void>
-  /** Keeps the result of a tool that runs again after a crash, in case the stream fails at that result. */
+  /**
+   * Captures the result of a tool that runs again after a crash, so that the result can be stored even if the answer's
+   * stream fails before delivering it.
+   */
   onToolExecutionEnd(event: ExecutionEnd): void
-  /** Saves the usage of a step for `onAnswerEnd`. */
+  /** Saves the token usage of one model call, which is later reported to the `onAnswerEnd` hook. */
   onLanguageModelCallEnd(event: { usage: LanguageModelUsage }): void
   /**
-   * Set if the answer resumes tool calls of an earlier run. The transform repeats those calls at the start of the
-   * stream. You may replace it.
+   * Set if the answer resumes with tool calls from before a crash or an approval. The transform repeats those calls at
+   * the start of the stream, because the AI SDK can reject a result whose call it has not seen. You may override it
+   * with your own transform.
    */
   experimental_transform?: () => TransformStream
 }
 
-/** The request that has begun an answer. */
+/** Describes the request that the model is to answer. It is the second argument of the function passed to `defineChat`. */
 export interface ChatRequest<S = {}> {
   /** The session's id. */
   session: string
-  /** The user who has sent the message, or whose approval or result lets the answer go on. It may be empty. */
+  /**
+   * The identity of the user who sent the message, or whose tool approval or result resumed the answer. It is '' if
+   * that caller had no identity.
+   */
   identity: string
   /** The `body` that the page passed to `sendMessage`. It is not validated. */
   body: any
-  /** The messages of `turn` as pages have them, with their metadata and data parts. The last one is the answer so far. */
+  /**
+   * The prompt's messages as UIMessages, which unlike `turn.messages` include metadata and data parts. The last one is
+   * the answer so far.
+   */
   messages: UIMessage[]
-  /** The chat's title and your own state fields, as they were when the chat's function was called. */
+  /** The chat's title and your own state fields, as they were when this attempt to write the answer began. */
   state: S
-  /** Runs one of your handlers of the chat, also an internal one. See a task's `call`. */
+  /**
+   * Calls the handler `name` that you have defined on this chat's session, and resolves to its reply. Internal
+   * handlers, which pages cannot call, are allowed too.
+   */
   call(name: string, input?: unknown): Promise<any>
 }
 
@@ -103,8 +119,9 @@ export async function writeAnswer(task: AnswerTask, identity: string, options: A
 }
 
 /**
- * Reserves memory for the prompt and reads its messages. Throws `app_busy` after waiting for `timeoutMs`. Memory is
- * shared fairly among users, and a chat without a user gets its own share.
+ * Reserves memory for the prompt from the process's budget, and reads the prompt's messages. Throws `app_busy` if no
+ * memory becomes free within `timeoutMs`. The budget is shared fairly among users. If `identity` is '', the chat counts
+ * as a user of its own.
  */
 async function awaitBudget(
   task: AnswerTask,
@@ -181,8 +198,8 @@ class Attempt {
 
   async run(): Promise<string | null> {
     if (findFinish(ownChunks(this.recorder.chunks))) return this.#finish(null)
-    // This bounds the runs of the app's function: a run only pauses after it has finished at least one resumed tool
-    // call.
+    // A pass is one run of the function passed to `defineChat`. Another pass is needed only after one that has finished
+    // at least one of the open tool calls, so their number bounds the loop.
     const passesMax = this.#openCalls().length + 1
     for (let passes = 0; passes < passesMax; passes++) {
       const resumption = await this.#prepare()
@@ -281,7 +298,8 @@ class Attempt {
   }
 
   /**
-   * Ends the answer with a `finish` chunk, and resolves to its error text or null. Only tool calls that wait for a page
+   * Ends the answer with a `finish` chunk. `streamError` is the error text from the model's stream, or null. Resolves
+   * to the answer's error text, or to null after success. Only tool calls that wait for a page's approval or result
    * stay open.
    */
   async #finish(streamError: string | null): Promise<string | null> {

@@ -1,4 +1,5 @@
-// Bounds the memory that the prompts of all answers of a process hold together (P9).
+// Limits the total memory of the prompts that one process holds at a time, so that many large chats cannot exhaust its
+// heap.
 import { getHeapStatistics } from 'node:v8'
 
 /** A reservation of bytes from a memory budget. */
@@ -19,7 +20,7 @@ interface Waiter {
  */
 export class FairPool {
   readonly #held = new Map<string, number>()
-  /** The waiting requests of each user, in round-robin order. A user who gets a lease moves to the end. */
+  /** The waiting requests of each user, in round-robin order. A user who is granted memory moves to the end. */
   readonly #waiting = new Map<string, Set<Waiter>>()
   #free: number
   readonly userBytesMax: number
@@ -58,7 +59,8 @@ export class FairPool {
 
   #serve(): void {
     for (const [user, queue] of this.#waiting) {
-      // The loop also visits the users that it moves to the end of the map.
+      // Take the user's oldest request. A served user with more requests is reinserted at the end of the map, so this
+      // loop reaches that user again.
       const [waiter] = queue
       if ((this.#held.get(user) ?? 0) + waiter!.bytes > this.userBytesMax) continue
       // Serve nobody else until this request fits. Otherwise smaller requests could starve it.
@@ -88,7 +90,7 @@ export class FairPool {
   }
 }
 
-/** Prompts up to this size have a pool of their own, so that they never wait for large ones. */
+/** Prompts up to this size have a memory pool of their own, so that they never wait for large ones. */
 export const smallPromptBytes = 256 << 10
 
 /**

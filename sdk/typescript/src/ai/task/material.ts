@@ -18,7 +18,7 @@ const historyBytesMax = 128 << 20
  */
 const valueOverheadBytes = 24
 
-/** A message, with placeholders for its files. */
+/** A message as it is stored: its metadata, and its content, in which large values are still placeholders that refer to files. */
 export interface StoredMessage {
   entry: Entry
   items: HasFiles[]
@@ -26,19 +26,20 @@ export interface StoredMessage {
 
 export interface Material {
   state: Awaited<ReturnType<AnswerTask['state']>>
-  /** The answer, and its saved chunks. */
+  /** `entry` is the metadata of the answer being written, and `saved` holds the chunks of it that are already stored. */
   entry: Entry
   saved: Chunk[]
   /**
-   * The messages that precede the answer, oldest first. If older messages are left out, so are answers at the start of
-   * this list.
+   * The messages that precede the answer, oldest first. If the history was truncated, leading assistant messages are
+   * dropped too, so that the prompt does not begin with an answer whose question is missing.
    */
   earlier: StoredMessage[]
 }
 
 /**
  * Reserves memory for the prompt of the chat's last answer, and reads that answer with up to `count` earlier messages.
- * The caller must release the lease. Throws `prompt_too_large`, or the signal's reason after an abort.
+ * The memory is charged to `user` until the caller releases the returned `lease`. Throws `prompt_too_large`, or the
+ * signal's reason after an abort.
  */
 export async function reserveMaterial(
   task: AnswerTask,
@@ -81,7 +82,7 @@ function tooLarge(session: string, cost: number): AppError {
  * measures, and keeps no more content.
  */
 class MaterialReader {
-  /** The bytes of the budget that the prompt needs. */
+  /** The estimated memory, in bytes, of all that has been read for the prompt so far. */
   cost = 0
   readonly #fileCosts = new Map<string, number>()
 
@@ -91,8 +92,8 @@ class MaterialReader {
   ) {}
 
   /**
-   * Reads the state, the last answer and up to `count` earlier messages. Resolves to undefined if they need more than
-   * `allowed` bytes.
+   * Reads the chat's state, the last answer and up to `count` earlier messages. Resolves to undefined if they need more
+   * than the reserved memory (`this.allowed` bytes).
    */
   async read(count: number): Promise<Material | undefined> {
     const { task } = this

@@ -5,24 +5,33 @@ import { BrokenResponseError } from './failures.js'
 import type { Recorder } from './recorder.js'
 import { type Execution, StepCalls } from './step-calls.js'
 
-/** Describes how the next run of the app's function continues from the chunks that the answer already has. */
+/**
+ * Describes how to continue a partly written answer, as after a crash or a tool approval, in the next run of the
+ * function passed to `defineChat`.
+ */
 export interface Resumption {
   /** How many model steps are kept from the task's earlier runs. */
   steps: number
-  /** The resumed tool calls, which the AI SDK runs or denies before it calls the model. */
+  /**
+   * The tool calls to resume: those that a crash interrupted, or that the user has approved or denied. The AI SDK runs
+   * or denies them before it calls the model. `key` is a call's idempotency key.
+   */
   calls: readonly (OpenCall & { key: string })[]
   /** Reports whether the model should be called once the resumed tool calls have finished. */
   mayAskModel(): Promise<boolean>
   /**
-   * True if the answer already has the chunks that the app's function writes before the model's output. They are then
-   * not stored again.
+   * True if the answer already has the chunks that the function passed to `defineChat` writes before the model's
+   * output. They are then not stored again.
    */
   hasPrelude: boolean
   /**
    * True if the stored answer stops in the middle of a step. The first step of the new stream then completes that step.
    */
   isInStep: boolean
-  /** The JSON of stored parts that the resumed tools may write again. Such duplicates are dropped. */
+  /**
+   * The data, source and file chunks that tools wrote before a crash, each as JSON. If a tool runs again and writes the
+   * same chunk, the duplicate is dropped.
+   */
   echoes: string[]
 }
 
@@ -32,27 +41,36 @@ export interface ExecutionEnd {
 }
 
 /**
- * The generic text for a tool error that is stored without passing through the app's stream, which might have hidden
- * the real text from pages.
+ * Is stored in place of a tool's real error text when the error comes from `onToolExecutionEnd` instead of the app's
+ * stream. The app has then had no chance to mask the real text, which users might not be meant to see.
  */
 const toolErrorText = 'An error occurred.'
 
 /**
- * Records the stream of one run of the app's function. The AI SDK runs tools and the model concurrently with that
- * stream, so this class blocks them in callbacks. It releases them only when the stream is drained, because all chunks
- * that precede the callback have then been recorded.
+ * Records the chunk stream of one run (a pass) of the function passed to `defineChat`. The AI SDK starts tools and
+ * model calls without waiting for that stream to be read. So this class blocks them in the AI SDK's callbacks until it
+ * has recorded all chunks that are already in the stream.
  */
 export class Pass {
   /** The text of the stream's first error. */
   error: string | null = null
-  /** True if the run was stopped after the resumed tool calls, before the next step of the model. */
+  /**
+   * True if this run was deliberately aborted after the tool calls left from an earlier run, so that the model was not
+   * called. The caller then decides whether to start another run.
+   */
   isPaused = false
   readonly #calls: StepCalls
   readonly #ended = new AbortController()
   #executions: { execution: Execution; release(): void }[] = []
-  /** Unblocks `onStepStart`, so that the AI SDK calls the model. Only set while that callback waits for `#decide`. */
+  /**
+   * Unblocks `onStepStart`, so that the AI SDK calls the model. Only set while a resumed answer waits for the decision
+   * whether to call the model again.
+   */
   #releaseModel: (() => void) | undefined
-  /** The outcomes of resumed tool calls, queued for `#rescueResults`. That method waits for `#wake`. */
+  /**
+   * The outcomes of resumed tool calls, as reported to `onToolExecutionEnd`. If the stream fails before delivering
+   * them, `#rescueResults` stores them from here. `#wake` tells that method of a new one.
+   */
   readonly #executionEnds: ExecutionEnd[] = []
   #wake = () => {}
   #modelResponses = 0
@@ -72,7 +90,7 @@ export class Pass {
     this.#isDecided = resumption.calls.length === 0
   }
 
-  /** Aborts if this run of the app's function is stopped before its stream has ended. */
+  /** Aborts if this run of the function passed to `defineChat` is stopped before its stream has ended. */
   get signal(): AbortSignal {
     return this.#ended.signal
   }
@@ -117,7 +135,10 @@ export class Pass {
     })
   }
 
-  /** Reads the stream, and records its chunks. Resolves when the stream has ended, or `isPaused` has become true. */
+  /**
+   * Reads the stream, and records its chunks. Resolves when the stream has ended, or when this run was cut short to
+   * prevent the next model call (`isPaused`).
+   */
   async record(stream: ReadableStream<Chunk>): Promise<void> {
     const reader = stream.getReader()
     const cancel = () => void reader.cancel().catch(() => {})
@@ -139,14 +160,16 @@ export class Pass {
   }
 
   /**
-   * Saves the results of resumed tool calls that were running when the stream failed, and pauses the pass. The stream
-   * fails in that way if the app uses `onEnd` and replaces the transform from `repeatCalls`. Resolves to false if no
-   * resumed call was running.
+   * Handles a stream that fails while tool calls from an earlier run are executing: waits for their results, saves
+   * them, and ends this run with `isPaused`. Resolves to false if no such call was executing. This failure occurs if
+   * the app uses `onEnd` and overrides `turn.experimental_transform`, because the AI SDK then throws at a result whose
+   * call it has not seen.
    */
   async #rescueResults(): Promise<boolean> {
     this.#isReading = false
     if (this.#isDecided || !this.#calls.isRunning || this.signal.aborted) return false
-    // If the app has its own onToolExecutionEnd, only the start of the next step tells that the tools have ended.
+    // Wait for the running tools. If the app has overridden `onToolExecutionEnd`, their results never arrive here, so
+    // also stop waiting when the next model step is about to start, which sets `#releaseModel`.
     while (this.#calls.isRunning && (this.#executionEnds.length > 0 || !this.#releaseModel)) {
       const end = this.#executionEnds.shift()
       if (!end) await new Promise<void>(resolve => (this.#wake = resolve))
@@ -172,7 +195,8 @@ export class Pass {
     }
     if (chunk.type === 'finish' && chunk.finishReason === 'interrupted')
       throw new BrokenResponseError("the model's response has ended in mid-answer")
-    // If the app has replaced `onStepStart`, the model was called without `#decide`, so decide now.
+    // Whether a resumed answer may take another model step is normally decided in `onStepStart`. If the app has
+    // overridden that callback, decide now, at the step's first chunk.
     if (chunk.type === 'start-step' && !this.#isDecided && !(await this.#decide())) return
     const isFirstStep = chunk.type === 'start-step' && !this.#hasSteps
     this.#hasSteps ||= isFirstStep
@@ -193,7 +217,8 @@ export class Pass {
         ? undefined
         : { type: 'message-metadata', messageMetadata: chunk.messageMetadata }
     if (this.#hasSteps) return this.#calls.rewrite(chunk)
-    // Skip a tool call that `repeatCalls` has inserted. It is already stored.
+    // Skip a tool call of an earlier run, which is already stored. `repeatCalls` has put it into this stream only for
+    // the AI SDK's sake.
     if (chunk.type === 'tool-input-available' && calls.some(call => call.id === chunk.toolCallId)) return undefined
     const echo = echoes.length > 0 ? echoes.indexOf(JSON.stringify(chunk)) : -1
     if (echo >= 0) return void echoes.splice(echo, 1)
@@ -223,8 +248,8 @@ export class Pass {
   }
 
   /**
-   * Stores the start of the waiting tools, and then lets them run. One commit covers all of them, so after a crash
-   * either all run again, or none has run.
+   * Stores a `tool-execution-start` chunk for the tool calls that are blocked in `onToolExecutionStart`, and then lets
+   * them run. One commit covers all of them, so after a crash either all run again, or none has run.
    */
   async #beginExecutions(): Promise<void> {
     const begun = this.#executions.flatMap(waiting => {
@@ -240,7 +265,8 @@ export class Pass {
   }
 
   /**
-   * Decides whether the model is called after the resumed tool calls. If not, pauses the pass and resolves to false.
+   * Decides whether to call the model, now that the tool calls left from an earlier run have finished. If not, as when
+   * `stopWhen` is met, aborts this run with `isPaused` set, and resolves to false.
    */
   async #decide(): Promise<boolean> {
     this.#isDecided = true

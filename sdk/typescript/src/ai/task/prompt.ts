@@ -1,4 +1,4 @@
-// The messages that the model gets.
+// Builds the messages of the model's prompt from stored content, and prepares interrupted tool calls to run again.
 import { getToolName, isToolUIPart, type UIMessage } from 'ai'
 import type { OpenCall } from '../calls.js'
 import type { Entry } from '../chunks.js'
@@ -11,7 +11,10 @@ export async function readMessage(chat: ChatReaders, entry: Entry, items: readon
   return toMessage(entry, await withAllFiles(items, (id, index) => readPiece(chat, id, index)))
 }
 
-/** Marks the interrupted calls of an answer as approved, because the AI SDK runs approved calls before it asks the model. */
+/**
+ * Makes the tool calls that a crash interrupted run again, by marking them as approved in `answer`. The AI SDK runs
+ * approved tool calls before it calls the model.
+ */
 export function approveInterrupted(answer: UIMessage, calls: readonly OpenCall[]): void {
   for (const { id } of calls.filter(call => call.started)) {
     const part = findCall(answer, id)
@@ -21,8 +24,9 @@ export function approveInterrupted(answer: UIMessage, calls: readonly OpenCall[]
 }
 
 /**
- * Returns a transform for `streamText` that repeats some calls of an answer at the start of the stream. With a callback such as
- * `onEnd`, the AI SDK builds a message from the stream, and throws at the result of a call that the stream has not had.
+ * Returns a transform for `streamText` that inserts `calls`, tool calls from an earlier run of `answer`, at the start
+ * of the new stream. If the app uses a callback such as `onEnd`, the AI SDK would otherwise throw at their results,
+ * because it has not seen the calls.
  */
 export function repeatCalls(answer: UIMessage, calls: readonly OpenCall[]): () => TransformStream {
   const repeated = calls

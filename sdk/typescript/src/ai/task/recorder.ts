@@ -9,8 +9,8 @@ import { toWriteFailure } from './failures.js'
 /** The minimum interval between two batches of chunks that are pushed to pages. */
 const emitEveryMs = 100
 /**
- * The JSON length at which unsaved chunks are saved to the history. It bounds how much of the task's output a newly
- * opened page must read.
+ * Chunks are first emitted as task output, and saved to the chat's history once their JSON exceeds this total length.
+ * This bounds how much of the task's output a newly opened page must read.
  */
 const unsavedLengthMax = 32 << 10
 /** Chunks whose JSON is longer than this are searched for values to store as files. */
@@ -20,12 +20,12 @@ const transientBytesMax = 512 << 10
 /**
  * Makes the chunks of an answer durable, in order. Small chunks are first emitted as task output, which is pushed to
  * pages, and saved to the history later. Large chunks and tool results are saved directly, so that they are written to
- * the log only once.
+ * the Raft log only once.
  */
 export class Recorder {
   /**
-   * The answer's chunks by index: first the saved ones, then those that were only emitted. Buffered chunks are added by
-   * the next emit or `save`.
+   * The answer's chunks in order: those saved in the chat's history, followed by those that were only pushed to pages
+   * so far. Chunks that are still buffered for the next push are not included.
    */
   readonly chunks: Chunk[]
   #saved: number
@@ -65,7 +65,10 @@ export class Recorder {
     this.#emitSoon()
   }
 
-  /** Adds small chunks, and resolves when they and all before them are in the history. */
+  /**
+   * Appends `chunks` to the answer, and resolves when they and all earlier chunks are saved in the chat's history. They
+   * must be small, because unlike `add`, this method does not move large values into files.
+   */
   async save(chunks: readonly Chunk[] = []): Promise<void> {
     if (this.#transient.length > 0) this.#emit()
     this.chunks.push(...this.#takeWaiting(), ...chunks)
@@ -75,7 +78,10 @@ export class Recorder {
     if (save.chunks.length > 0) await this.#call('save', save)
   }
 
-  /** Saves the usage of a step ahead of all later chunks. If that fails, so does the next write. */
+  /**
+   * Sends a model step's token usage to the session, without waiting for the reply. It is stored before any later
+   * chunk. If storing fails, the next attempt to add or save chunks throws the error.
+   */
   saveUsage(usage: StepUsage): void {
     this.#call('saveUsage', usage).catch(() => {})
   }
@@ -125,7 +131,7 @@ export class Recorder {
           'discard',
           files.map(file => file.ref.id),
         )
-        .catch(() => {}) // if this fails, they expire after an hour
+        .catch(() => {}) // unused files expire anyway after an hour
       throw error
     }
   }

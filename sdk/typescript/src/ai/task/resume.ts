@@ -1,7 +1,10 @@
 // Decides which chunks of earlier attempts are kept when an answer's task is retried.
 import { type Chunk, isPreliminary, isResult, liveChunks, type Placed, rewindOf } from '../chunks.js'
 
-/** Returns the chunks that the current task has written in any of its attempts, without the discarded ones. */
+/**
+ * Returns the answer's chunks after its last `start` chunk, which are those that the current task has written in any of
+ * its attempts. Chunks that a retry has discarded are left out.
+ */
 export function ownChunks(chunks: readonly Chunk[]): Placed[] {
   const live = liveChunks(chunks)
   return live.slice(live.findLastIndex(({ chunk }) => chunk.type === 'start') + 1)
@@ -22,15 +25,15 @@ export function findFinish(own: readonly Placed[]): Extract<Chunk, { type: 'fini
 export interface Kept {
   chunks: Placed[]
   /**
-   * True if the kept chunks end in the middle of a step: the model's response was cut off, and is kept up to the last
-   * result of a tool that the provider ran.
+   * True if the chunks that a retry keeps end in the middle of a model step. This happens if the response was cut off
+   * after the model's provider had run a tool itself: the step is then kept up to that tool's result.
    */
   isInStep: boolean
 }
 
 /**
- * Returns which of the task's chunks a retry keeps. `isInterrupted` means that a tool has started but has no result,
- * and so will run again.
+ * Given `own`, the chunks from the earlier attempts of an answer's task, returns the prefix that a retry keeps. The
+ * rest is generated again. `isInterrupted` means that a tool has started but has no result, and so will run again.
  */
 export function keep(own: readonly Placed[], isInterrupted: boolean): Kept {
   const stepAt = own.findLastIndex(isStepStart)
@@ -41,12 +44,15 @@ export function keep(own: readonly Placed[], isInterrupted: boolean): Kept {
     return upTo(own.findLastIndex(placed => placed.chunk.type.startsWith('tool-') && !isPreliminary(placed.chunk)) + 1)
   if (stepAt < 0 || step.some(showsRun) || isRefusedStep(step)) return upTo(own.length)
   if (step.some(isOutput)) return upTo(own.findLastIndex(isOutput) + 1, true)
-  // Discard the last step. If no step or tool result precedes it, also discard the chunks before it: the app's function
-  // writes those again, and they may differ.
+  // Discard the last step. If no step or tool result precedes it, also discard the chunks before it: the function
+  // passed to `defineChat` writes those again, and they may differ.
   return upTo(own.slice(0, stepAt).some(placed => isStepStart(placed) || isResult(placed.chunk)) ? stepAt : 0)
 }
 
-/** Reports whether a step has ended with tool calls that were all invalid or denied. The model goes on after it. */
+/**
+ * Reports whether the chunks `step` form a finished model step whose tool calls were all invalid or denied. A retry
+ * keeps such a step, although no tool has run, and continues with the next one.
+ */
 function isRefusedStep(step: readonly Placed[]): boolean {
   const count = (type: string) => step.filter(placed => placed.chunk.type === type && !isByProvider(placed)).length
   return (

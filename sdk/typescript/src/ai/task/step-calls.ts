@@ -11,8 +11,8 @@ export interface Execution {
 
 export interface Call {
   /**
-   * `given` is the provider's id for the tool call, and `id` is the stored one. They differ if the provider uses an id
-   * twice in a step.
+   * `given` is the model provider's id for the tool call, and `id` is the stored one. They differ if the provider uses
+   * an id twice in a step.
    */
   given: string
   id: string
@@ -29,8 +29,9 @@ export interface Call {
 const keys = new WeakMap<object, Map<string, string>>()
 
 /**
- * Returns the idempotency key of a tool call. Pass it the second argument of the tool's `execute`. The key is the same if the call runs
- * again after a crash, and no other call has it. It throws a TypeError unless the tool runs in a `streamText` that has all of `turn`.
+ * Returns the idempotency key of a tool call. Pass it the second argument of the tool's `execute`. The key is the same
+ * if the call runs again after a crash, and no other call has it. Throws a TypeError unless `streamText` got all the
+ * options that `defineChat` passes to your function, as in `streamText({ ...turn, model, tools })`.
  */
 export function idempotencyKeyOf({ toolCallId, messages }: { toolCallId: string; messages: object }): string {
   const key = keys.get(messages)?.get(toolCallId)
@@ -42,11 +43,14 @@ export function idempotencyKeyOf({ toolCallId, messages }: { toolCallId: string;
 }
 
 export class StepCalls {
-  /** The tools of the present step, if they are known. */
+  /** The tools that the model may call in the current step. Undefined until the AI SDK has reported them to `onStepStart`. */
   tools: ToolSet | undefined
   #calls: Call[]
 
-  /** `resumed` are the calls of an earlier step that run before the model is asked. */
+  /**
+   * `resumed` are the tool calls left from before a crash or an approval, with their idempotency keys. They run before
+   * the next model step.
+   */
   constructor(resumed: readonly Pick<Call, 'id' | 'key'>[]) {
     this.#calls = resumed.map(({ id, key }) => ({ given: id, id, key, state: 'complete' }))
   }
@@ -55,7 +59,7 @@ export class StepCalls {
     return this.#calls.some(call => call.state === 'running')
   }
 
-  /** Reports whether a tool with this id has begun, and has not returned. */
+  /** Reports whether the tool call with this id has started executing, and has no result yet. */
   runs(toolCallId: string): boolean {
     return this.#find(toolCallId, 'running') !== undefined
   }
@@ -88,8 +92,8 @@ export class StepCalls {
   }
 
   /**
-   * Marks a tool call as running, and returns it. Returns undefined if the call must wait: `rewrite` has not seen its
-   * chunk yet, or another call with the same id is running, and their results could not be told apart.
+   * Marks a tool call as running, and returns it. Returns undefined if the call must wait: its chunk has not been read
+   * from the stream yet, or another call with the same id is running, and their results could not be told apart.
    */
   begin({ toolCall: { toolCallId, toolName, input }, messages }: Execution): Call | undefined {
     const candidates = this.#calls.filter(call => call.given === toolCallId && call.state === 'complete')

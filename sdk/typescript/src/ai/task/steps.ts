@@ -1,4 +1,5 @@
-// Lets `stopWhen` see the steps of earlier attempts.
+// Evaluates a chat's `stopWhen` conditions over the model steps of all attempts at an answer, so that a crash does not
+// reset a step limit.
 import type { StepResult, StopCondition } from 'ai'
 import type { Placed } from '../chunks.js'
 import type { StepUsage } from '../session/schema.js'
