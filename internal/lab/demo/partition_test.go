@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/lab/workload"
+	_ "github.com/baton-cluster/baton/server" // so that go test reuses no cached result after a change to the nodes
 	"github.com/baton-cluster/baton/test/rig"
 )
 
