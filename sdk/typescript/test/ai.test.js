@@ -441,6 +441,74 @@ test('only a broken response is asked for again, and only so often', async t => 
   assert.deepEqual([slow.session.state.error, slow.requests.length], ['The answer has taken too long.', 1])
 })
 
+const overloaded = Object.assign(new Error('overloaded'), { isRetryable: true })
+
+test("a provider's passing error takes its step back", async () => {
+  const check = async (route, ...wasted) => {
+    const c = startChat()
+    c.respond = route
+    await c.turn('q', [[{ tool: 'look' }], ['half', overloaded], ...wasted, ['b']])
+    assert.deepEqual([await c.lines(), c.runs, c.session.state.error], [['q', '|<look done>|b'], ['call1'], null])
+  }
+  for (const route of Object.values(routes)) await check((options, request) => route(options, () => {}, request))
+  const withRetries = options => streamText({ ...options, streamRetries: 1 })
+  await Promise.all([check(withRetries, ['whole']), check(withRetries, [{ tool: 'look' }])])
+
+  const c = startChat()
+  await c.turn('q', Array(5).fill(['half', overloaded]))
+  assert.deepEqual([c.prompts.length, c.session.state.error], [3, "The model's response was cut off."])
+})
+
+test("a retry continues a failed answer, with its tools' results and keys", async t => {
+  const retries = {
+    continue: (c, id) => c.session.call('continue', { id, seen: c.session.state.length }),
+    regenerate: (c, id) => c.session.call('regenerate', { id, last: 2 }),
+    'regenerate from the question': c => c.session.call('regenerate', { id: 'q', last: 2 }),
+    async 'regenerate after a further message'(c, id) {
+      await c.turn('r', [['R']])
+      await c.session.call('regenerate', { id, last: c.session.state.last, body: 'kept' })
+    },
+  }
+  for (const [name, request] of Object.entries(retries)) {
+    await t.test(name, async () => {
+      const c = startMeteredChat()
+      const retry = async step => {
+        await request(c, (await c.messages())[1].id)
+        c.steps.push(step)
+        await c.session.runTasks()
+      }
+      // The stream fails while the second tool runs.
+      let stream
+      c.respond = options =>
+        streamText(options)
+          .toUIMessageStream()
+          .pipeThrough(new TransformStream({ start: s => void (stream = s) }))
+      c.execute = () => (c.runs.length === 2 ? stream.error(new Error('private')) : 'done')
+      await c.turn('q', [[{ tool: 'look' }], [{ tool: 'look' }]], { body: 'kept' })
+      assert.deepEqual(await c.lines(), ['q', '|<look done>|<look output-error>'])
+      await retry(['half', new Error('private')])
+      await retry(['b'])
+      assert.deepEqual(await c.lines(), ['q', '|<look done>|<look done>|b'])
+      assert.deepEqual([c.runs, c.keys[2]], [['call1', 'call2', 'call2'], c.keys[1]])
+      assert.deepEqual([c.ends().at(-1), c.requests.at(-1).body], ['finished 7', 'kept'])
+    })
+  }
+})
+
+test('a retry runs the call that was approved before the failure, and not the one that was denied', async () => {
+  const c = startChat()
+  await c.turn('q', [[{ tool: 'pay' }, { tool: 'pay' }], ['b']])
+  const [, { id }] = await c.messages()
+  const responses = [true, false].map((approved, i) => ({ toolCallId: `call${i + 1}`, approved }))
+  c.respond = () => assert.fail('a bug')
+  await c.session.call('respond', { id, seen: 1000, responses })
+  await c.session.runTasks()
+  c.respond = streamText
+  await c.session.call('regenerate', { id, last: 2 })
+  await c.session.runTasks()
+  assert.deepEqual([await c.lines(), c.runs], [['q', '|<pay done><pay output-denied>|b'], ['call1']])
+})
+
 test('messages wait in a bounded queue, which an open question holds and an expulsion thins', async t => {
   t.mock.method(console, 'warn', () => {})
   const c = startChat({ authorize: () => 'call', calls: { ban: (tx, user) => tx.expel(user) } })

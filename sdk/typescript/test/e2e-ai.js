@@ -68,6 +68,17 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await show([a, b, openTab(t, 1)], 'ready', 'r', '|R')
   })
 
+  await t.test('either way to retry a failed answer keeps the results of its tools', async t => {
+    const tabs = [openTab(t, 'retry'), openTab(t, 'retry')]
+    await ask(tabs[0], 'p', [{ tool: 'locate' }], ['one', new Error()], ['two', new Error()], ['P'])
+    await tabs[0].addToolOutput({ toolCallId: tabs[0].lastMessage.parts.at(-1).toolCallId, output: 'here' })
+    await show(tabs, 'error', 'p', '|<locate here>|one')
+    await tabs[1].regenerate()
+    await show(tabs, 'error', 'p', '|<locate here>|two')
+    await tabs[0].sendMessage()
+    await show([...tabs, openTab(t, 'retry')], 'ready', 'p', '|<locate here>|P')
+  })
+
   await t.test('two tabs approve at once, and a page runs a tool', async t => {
     const tabs = [openTab(t, 2), openTab(t, 2)]
     await ask(tabs[0], 'p', [{ tool: 'pay' }], [{ tool: 'locate' }], ['P'])

@@ -24,7 +24,7 @@ export function track(open: readonly OpenCall[], chunk: Chunk, at: number): read
     case 'start-step':
       return []
     case 'reset-step':
-      return open.filter(call => call.at < (chunk.to ?? 0))
+      return chunk.open ?? open.filter(call => call.at < (chunk.to ?? 0))
     case 'tool-input-available':
       return [...open, { id: chunk.toolCallId, at, byProvider: chunk.providerExecuted, runsInPage: chunk.runsInPage }]
     case 'tool-approval-request':

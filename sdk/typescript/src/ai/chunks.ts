@@ -1,6 +1,7 @@
 // An answer (an assistant message) is stored as an append-only sequence of the AI SDK's UI message chunks. This module
 // defines those chunks, with the types and fields that Baton adds; see DESIGN.md.
 import type { UIMessage, UIMessageChunk } from 'ai'
+import type { OpenCall } from './calls.js'
 import type { HasFiles } from './files.js'
 
 /** The metadata of a message in the chat's history. The content is stored separately. */
@@ -15,6 +16,8 @@ export interface Entry {
    * then.
    */
   error?: string
+  /** The number of chunks of an answer that has an `error`. */
+  length?: number
   /** How many times a user has asked the model to extend this answer, with the call `continue`. Undefined means never. */
   continued?: number
 }
@@ -65,13 +68,17 @@ export type CallChunk = ChunkOf<'tool-input-available'> & {
   runsInPage?: boolean | undefined
 }
 
+/** With `to`, discards the answer's chunks from that index on. `open` has the tool calls that are then open again. */
+type Reset = { type: 'reset-step'; to?: number; open?: readonly OpenCall[] }
+
 export type Chunk = HasFiles &
   (
-    | Exclude<UIMessageChunk, { type: 'tool-input-available' | 'reset-step' | 'finish' }>
+    | Exclude<UIMessageChunk, { type: 'tool-input-available' | 'reset-step' | 'start' | 'finish' }>
     | CallChunk
-    /** If `to` is set, this chunk discards the answer's earlier chunks from the index `to` on, so that a retry can replace them. */
-    | { type: 'reset-step'; to?: number }
-    | (ChunkOf<'finish'> & { isAbort?: true })
+    | Reset
+    | (ChunkOf<'start'> & { isRetry?: true })
+    /** `undo` takes the end of a failed answer back, for a retry. */
+    | (ChunkOf<'finish'> & { isAbort?: true; undo?: Reset })
     /** Is stored just before a tool runs. After this chunk, the tool may have had side effects. */
     | { type: 'tool-execution-start'; toolCallId: string }
     /** A whole message part in one chunk. `importChat` stores an answer as a `start` chunk, one such chunk per part, and `finish`. */

@@ -15,6 +15,7 @@
 //   8. The URL of a file that a browser could run has the type application/octet-stream.
 //   9. A page sends each approval and result at once, without `sendAutomaticallyWhen`.
 //  10. An answer that the `timeout` of `streamText` has ended has an error.
+//  11. A retry of a failed answer keeps its finished steps, and takes back the unfinished one.
 import { createHash } from 'node:crypto'
 
 const shorten = text =>

@@ -14,6 +14,8 @@ const partsIn = (chat, state) =>
 class Side {
   /** The ids of the messages that the app has refused once. */
   #refused = new Set()
+  /** The ids of the answers that have failed. */
+  #failed = new Set()
 
   constructor(actions, keyOf, patienceMs) {
     this.player = new Player(actions, keyOf)
@@ -57,6 +59,10 @@ class Side {
       ? [{ type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${bytes(fileSize, n)}` }]
       : []
     this.player.action = n
+    const shown = chat.messages.filter(message => message.parts.length > 0)
+    const retried = { regenerate: shown[shown.indexOf(question) + 1], continue: shown.at(-1) }[type]
+    if (this.#failed.has(retried?.id)) return // see differences.js
+    const { modelRequests } = this.player
     if (type === 'send' || type === 'edit') {
       const kept = type === 'edit' ? (question?.parts.filter(part => part.type === 'file') ?? []) : []
       await chat.sendMessage({
@@ -86,6 +92,9 @@ class Side {
         await this.chat.addToolApprovalResponse({ id: approval.id, approved: input.approves })
       }
     }
+    const { error, lastMessage } = this.chat
+    if (error && this.player.modelRequests > modelRequests && lastMessage.role === 'assistant')
+      this.#failed.add(lastMessage.id)
   }
 }
 

@@ -1,8 +1,8 @@
 // Starts and ends answers. A chat runs at most one answer at a time, in the task `answer`.
 import { generateId } from 'ai'
 import { abandon, isWaiting } from '../calls.js'
-import type { Chunk } from '../chunks.js'
-import { addChunks, addMessage, readContent, readTail } from './history.js'
+import type { Chunk, Entry } from '../chunks.js'
+import { addChunks, addMessage, changeEntry, readContent, readTail } from './history.js'
 import { dequeue } from './queue.js'
 import type { ChatTx, Submission } from './schema.js'
 import { planSweep } from './sweep.js'
@@ -27,10 +27,30 @@ export async function addAnswer(tx: ChatTx, identity: string, body: unknown): Pr
  * Starts a new task that continues the last answer. A `start` chunk marks where that task's chunks begin. `body` is the
  * page's custom request data, for the function passed to `defineChat`.
  */
-export async function resumeAnswer(tx: ChatTx, body: unknown): Promise<void> {
-  await addChunks(tx, [{ type: 'start' }])
+export async function resumeAnswer(tx: ChatTx, body: unknown, isRetry?: true): Promise<void> {
+  await addChunks(tx, [{ type: 'start', isRetry }])
   tx.state.resumedAt = tx.state.length
   startTask(tx, tx.identity, body)
+}
+
+/** Reports whether a message is an answer for which pages show an error: it has failed, or has no end. */
+export async function hasFailed(tx: ChatTx, { number, role, error }: Entry): Promise<boolean> {
+  if (number !== tx.state.last) return error !== undefined
+  if (role !== 'assistant' || tx.task('answer') || tx.state.length === 0) return false
+  return tx.state.error !== null || !['finish', 'part'].includes((await readLastChunk(tx))!.type)
+}
+
+/** Resumes the last answer, which has failed, as after a crash. So its tool calls keep their results and keys. */
+export async function retryAnswer(tx: ChatTx, entry: Entry, body: unknown): Promise<void> {
+  if (tx.state.error === null) await storeDeferredEnd(tx) // a tool that was stopped must not run again
+  const end = await readLastChunk(tx)
+  if (end?.type === 'finish' && end.undo) await addChunks(tx, [end.undo])
+  await changeEntry(tx, entry.number, { continued: (entry.continued ?? 0) + 1 })
+  await resumeAnswer(tx, body ?? tx.state.body, true)
+}
+
+async function readLastChunk(tx: ChatTx): Promise<Chunk | undefined> {
+  return (await readContent(tx, tx.state.last, tx.state.length - 1)).items[0]
 }
 
 function startTask(tx: ChatTx, identity: string, body: unknown): void {
@@ -48,9 +68,7 @@ export async function abandonCalls(tx: ChatTx): Promise<void> {
 
 /** Records that the answer's task has ended. `error` is the error text, or null after success. */
 export async function endAnswer(tx: ChatTx, error: string | null): Promise<void> {
-  const { last, length } = tx.state
-  const [lastChunk] = (await readContent(tx, last, length - 1)).items
-  if (error !== null || lastChunk?.type !== 'finish')
+  if (error !== null || (await readLastChunk(tx))?.type !== 'finish')
     await cutAnswer(tx, { type: 'finish', finishReason: error === null ? undefined : 'error' })
   tx.state.error = error
 }
@@ -78,9 +96,11 @@ export async function storeDeferredEnd(tx: ChatTx): Promise<void> {
  * Ends an interrupted answer: stores the chunks that its task has emitted but not saved, and then `finish`. All open
  * tool calls are ended, because a page could otherwise forge results for the app's tools.
  */
-export async function cutAnswer(tx: ChatTx, finish: Chunk): Promise<void> {
+export async function cutAnswer(tx: ChatTx, finish: Extract<Chunk, { type: 'finish' }>): Promise<void> {
   await addChunks(tx, await readTail(tx.output('answer'), tx.state.length))
-  await addChunks(tx, [...abandon(tx.state.openCalls), finish])
+  const { length: to, openCalls: open } = tx.state
+  if (finish.finishReason === 'error') finish = { ...finish, undo: { type: 'reset-step', to, open } }
+  await addChunks(tx, [...abandon(open), finish])
 }
 
 /** Moves messages from the queue to the history, until one of them is being answered. */

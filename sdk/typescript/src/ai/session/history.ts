@@ -22,7 +22,7 @@ export async function addMessage(
   first: (UIMessage | Chunk) & HasFiles,
 ): Promise<void> {
   const { state } = tx
-  if (state.error !== null) await changeEntry(tx, state.last, { error: state.error })
+  if (state.error !== null) await changeEntry(tx, state.last, { error: state.error, length: state.length })
   state.last = tx.messages.append({ id, role, prev: state.last })
   state.length = 0
   state.resumedAt = 0

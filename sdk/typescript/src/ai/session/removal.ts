@@ -26,16 +26,17 @@ export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
   await noteRemoval(tx, first, state.last)
   state.last = first.prev
   // `state.length` counts the chunks of the last message. For the message that is now last, the count is unknown, so
-  // use 0. A request to continue that message supplies the count.
+  // use 0 unless it has failed. A request to continue that message supplies the count.
   state.length = 0
   state.resumedAt = 0
   state.body = null
   state.error = null
   state.openCalls = []
-  const error = (await tx.messages.get(state.last))?.error
+  const { error, length = 0 } = (await tx.messages.get(state.last)) ?? {}
   if (error === undefined) return
   state.error = error
-  await changeEntry(tx, state.last, { error: undefined })
+  state.length = length
+  await changeEntry(tx, state.last, { error: undefined, length: undefined })
 }
 
 /**

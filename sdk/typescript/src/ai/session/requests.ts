@@ -11,7 +11,9 @@ import {
   addAnswer,
   cutAnswer,
   deferEnd,
+  hasFailed,
   resumeAnswer,
+  retryAnswer,
   serveQueue,
   serveQueueUnlessWaiting,
   storeDeferredEnd,
@@ -173,22 +175,25 @@ export class Requests {
   /**
    * Generates an answer again. If `id` names an answer, that answer and all later messages are replaced. If it names a
    * user message, all messages after it are replaced. `seen` tells how much of the chat the page has, and the call
-   * fails if that is out of date.
+   * fails if that is out of date. An answer that has failed is not replaced, but retried.
    */
   async regenerate(tx: ChatTx, { id, body, ...seen }: Seen & { id: string; body?: unknown }): Promise<number> {
     const target = await findSeen(tx, id, seen)
     const first = target.role === 'assistant' ? target : await findSuccessor(tx, target)
     if (first?.prev === 0) throw new AppError('bad_payload', 'no message precedes this answer')
+    const isRetry = first && (await hasFailed(tx, first))
+    const removed = isRetry ? await findSuccessor(tx, first) : first
     await this.ends.cancel(tx)
-    if (first) await removeFrom(tx, first)
-    await addAnswer(tx, tx.identity, checkBody(body))
+    if (removed) await removeFrom(tx, removed)
+    if (isRetry) await retryAnswer(tx, first, checkBody(body))
+    else await addAnswer(tx, tx.identity, checkBody(body))
     await sweep(tx)
     return this.#finish(tx, { type: 'regenerate', body })
   }
 
   /**
-   * Lets the model extend the last answer. Does nothing unless `seen` is the answer's current number of chunks, so a
-   * repeated request is harmless.
+   * Lets the model extend the last answer, or retries it if it has failed. Does nothing unless `seen` is the answer's
+   * current number of chunks, so a repeated request is harmless.
    */
   async continue(tx: ChatTx, { id, seen, body }: { id: string; seen: number; body?: unknown }): Promise<number> {
     // `seen` must have the type number. A string such as '5' would work in the storage key below, but fail the
@@ -205,10 +210,14 @@ export class Requests {
       tx.state.length = seen
       tx.state.openCalls = []
     }
-    await storeDeferredEnd(tx)
-    if (tx.state.openCalls.some(isWaiting)) throw answerWaiting()
-    await changeEntry(tx, last, { continued: (entry.continued ?? 0) + 1 })
-    await resumeAnswer(tx, checkBody(body))
+    if (await hasFailed(tx, entry)) {
+      await retryAnswer(tx, entry, checkBody(body))
+    } else {
+      await storeDeferredEnd(tx)
+      if (tx.state.openCalls.some(isWaiting)) throw answerWaiting()
+      await changeEntry(tx, last, { continued: (entry.continued ?? 0) + 1 })
+      await resumeAnswer(tx, checkBody(body))
+    }
     return this.#finish(tx, { type: 'continue', body })
   }
 
@@ -397,8 +406,8 @@ async function findSuccessor(tx: ChatTx, entry: Entry): Promise<Entry | undefine
   for await (const later of searchBack(tx)) if (later.prev === entry.number) return later
 }
 
-async function readLastAnswer(tx: ChatTx, id: string): Promise<Omit<Entry, 'number'>> {
+async function readLastAnswer(tx: ChatTx, id: string): Promise<Entry> {
   const entry = await tx.messages.get(tx.state.last)
   if (entry?.id !== id || entry.role !== 'assistant') throw new AppError('not_last', 'only the last answer can go on')
-  return entry
+  return { ...entry, number: tx.state.last }
 }

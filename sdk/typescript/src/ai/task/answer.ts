@@ -51,6 +51,8 @@ export interface Turn {
   onToolExecutionEnd(event: ExecutionEnd): void
   /** Saves the token usage of one model call, which is later reported to the `onAnswerEnd` hook. */
   onLanguageModelCallEnd(event: { usage: LanguageModelUsage }): void
+  /** Notes an error of the provider, so that a step which fails in mid-answer is taken back and written again. */
+  onChunk(event: { chunk: { type: string; error?: unknown } }): void
   /**
    * Set if the answer resumes with tool calls from before a crash or an approval. The transform repeats those calls at
    * the start of the stream, because the AI SDK can reject a result whose call it has not seen. You may override it
@@ -264,6 +266,7 @@ class Attempt {
         onToolExecutionStart: pass.onToolExecutionStart,
         onToolExecutionEnd: pass.onToolExecutionEnd,
         onLanguageModelCallEnd: pass.onLanguageModelCallEnd,
+        onChunk: pass.onChunk,
       }
       if (resumption.calls.length > 0) turn.experimental_transform = repeatCalls(messages.at(-1)!, resumption.calls)
       if (this.#budget.hasConditions)
@@ -298,19 +301,19 @@ class Attempt {
   }
 
   /**
-   * Ends the answer with a `finish` chunk. `streamError` is the error text from the model's stream, or null. Resolves
-   * to the answer's error text, or to null after success. Only tool calls that wait for a page's approval or result
-   * stay open.
+   * Ends the answer with a `finish` chunk, and resolves to null. Only tool calls that wait for a page stay open. For a
+   * failed answer it resolves to the error text, and leaves the end to `endAnswer`.
    */
   async #finish(streamError: string | null): Promise<string | null> {
     await this.recorder.save()
     const finishReason = findFinish(ownChunks(this.recorder.chunks))?.finishReason
     const error = streamError ?? (finishReason === 'error' ? failedText : null)
-    const isRegular = error === null && [undefined, 'stop', 'tool-calls'].includes(finishReason)
+    if (error !== null) return error
+    const isRegular = [undefined, 'stop', 'tool-calls'].includes(finishReason)
     const results = abandon(this.#openCalls().filter(call => !isRegular || !isWaiting(call)))
     if (results.length > 0 || this.recorder.chunks.at(-1)!.type !== 'finish')
       await this.recorder.save([...results, { type: 'finish', finishReason }])
-    return error
+    return null
   }
 }
 

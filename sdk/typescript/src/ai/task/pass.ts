@@ -1,7 +1,7 @@
 import type { LanguageModelUsage, ToolSet } from 'ai'
 import { abandon, type OpenCall } from '../calls.js'
 import { type Chunk, throughJSON } from '../chunks.js'
-import { BrokenResponseError } from './failures.js'
+import { BrokenResponseError, isNetworkError } from './failures.js'
 import type { Recorder } from './recorder.js'
 import { type Execution, StepCalls } from './step-calls.js'
 
@@ -74,7 +74,10 @@ export class Pass {
   readonly #executionEnds: ExecutionEnd[] = []
   #wake = () => {}
   #modelResponses = 0
+  /** The provider's last error. The stream has only a text for it. */
+  #modelError: unknown
   #hasErrorChunk = false
+  #isInStep = false
   #isDecided: boolean
   #isInPrelude = true
   #hasSteps = false
@@ -123,6 +126,10 @@ export class Pass {
   onLanguageModelCallEnd = ({ usage }: { usage: LanguageModelUsage }): void => {
     const step = this.resumption.steps + this.#modelResponses++
     this.recorder.saveUsage({ step, usage: throughJSON({ ...usage, raw: undefined }) })
+  }
+
+  onChunk = ({ chunk }: { chunk: { type: string; error?: unknown } }): void => {
+    if (chunk.type === 'error') this.#modelError = chunk.error
   }
 
   onStepStart = async ({ tools }: { tools: ToolSet | undefined }): Promise<void> => {
@@ -187,7 +194,20 @@ export class Pass {
     this.abort(new DOMException('the answer pauses', 'AbortError'))
   }
 
+  /** Throws if `streamRetries` has kept an error from the stream. The step then has the broken response before the whole one. */
+  #checkHiddenError(): void {
+    if (this.#modelError !== undefined && this.error === null) throw this.#brokenByProvider()
+  }
+
+  #brokenByProvider(): Error {
+    return new BrokenResponseError('the provider has failed in mid-answer', { cause: this.#modelError })
+  }
+
   async #take(chunk: Chunk): Promise<void> {
+    if (chunk.type === 'start-step' || chunk.type === 'finish-step') this.#isInStep = chunk.type === 'start-step'
+    // Outside a step the request itself has failed, and the AI SDK has retried it.
+    if (chunk.type === 'error' && this.#isInStep && isNetworkError(this.#modelError)) throw this.#brokenByProvider()
+    if (chunk.type === 'finish') this.#checkHiddenError()
     if (chunk.type === 'error' || chunk.type === 'abort') {
       this.#hasErrorChunk ||= chunk.type === 'error'
       this.error ??= (chunk.type === 'error' ? chunk.errorText : chunk.reason) ?? 'The answer was aborted.'
@@ -257,6 +277,7 @@ export class Pass {
       return call ? { call, waiting } : []
     })
     if (begun.length === 0) return
+    this.#checkHiddenError()
     this.#isInPrelude = false
     this.#executions = this.#executions.filter(waiting => !begun.some(other => other.waiting === waiting))
     await this.recorder.save(begun.map(({ call }) => ({ type: 'tool-execution-start', toolCallId: call.id })))

@@ -1,13 +1,10 @@
 // Decides which chunks of earlier attempts are kept when an answer's task is retried.
 import { type Chunk, isPreliminary, isResult, liveChunks, type Placed, rewindOf } from '../chunks.js'
 
-/**
- * Returns the answer's chunks after its last `start` chunk, which are those that the current task has written in any of
- * its attempts. Chunks that a retry has discarded are left out.
- */
+/** Returns the chunks that the current task and the failed tasks that it retries have written, without the discarded ones. */
 export function ownChunks(chunks: readonly Chunk[]): Placed[] {
   const live = liveChunks(chunks)
-  return live.slice(live.findLastIndex(({ chunk }) => chunk.type === 'start') + 1)
+  return live.slice(live.findLastIndex(({ chunk }) => chunk.type === 'start' && !chunk.isRetry) + 1)
 }
 
 const isStepStart = ({ chunk }: Placed) => chunk.type === 'start-step'
@@ -16,9 +13,9 @@ const isByProvider = ({ chunk }: Placed) => 'providerExecuted' in chunk && chunk
 const showsRun = (placed: Placed) =>
   placed.chunk.type === 'tool-execution-start' || (isOutput(placed) && !isByProvider(placed))
 
-/** Returns the `finish` chunk that follows the model's last step, or undefined if there is none. */
+/** Returns the `finish` chunk that follows the model's last step and the last retry, or undefined if there is none. */
 export function findFinish(own: readonly Placed[]): Extract<Chunk, { type: 'finish' }> | undefined {
-  const last = own.findLast(({ chunk }) => chunk.type === 'finish' || chunk.type === 'start-step')?.chunk
+  const last = own.findLast(({ chunk }) => ['finish', 'start', 'start-step'].includes(chunk.type))?.chunk
   return last?.type === 'finish' ? last : undefined
 }
 
