@@ -217,6 +217,8 @@ class Reversal:
         [HumanMessage([{"type": "text", "text": "hi"}]), ChatMessage("", role="critic"), RemoveMessage("1")],
         ToolMessage("", tool_call_id="1", artifact={"score": float("nan")}, status="error"),
         AIMessage("", additional_kwargs=RAW_CALLS, response_metadata={"logprobs": None}, usage_metadata=USAGE),
+        [cls("", additional_kwargs={"parsed": Order(lines=[Line(sku="tea")])}) for cls in (AIMessage, AIMessageChunk)],
+        AIMessage("", additional_kwargs={"parsed": Item("tea"), "refusal": None}),
         changed(AIMessage(""), tool_calls=[CALL], usage_metadata=USAGE, id="1"),
         [AIMessageChunk("", tool_calls=[CALL]), AIMessageChunk("a", usage_metadata=USAGE) + AIMessageChunk("b")],
         AIMessageChunk("", tool_call_chunks=[{**CALL, "args": '{"or', "index": 0}], chunk_position="last"),
@@ -243,6 +245,7 @@ def test_object_without_equality_is_compared_by_its_state():
         (Item(make_local()), "Item.sku as None"),
         (Order(note=[Item("tea")]), r"Order.note\[0\] as dict"),
         (ToolMessage("", tool_call_id="1", artifact=Line(sku="tea")), "ToolMessage.artifact as dict"),
+        (AIMessage("", additional_kwargs={"parsed": None, "own": Line(sku="tea")}), r"kwargs\[1\] as dict"),
         (Send("node", make_local()), "Send.arg as None"),
         (Account(userId=7), "Account.user_id with another value"),
         ({"a": [Account(cost=7)]}, "Account.cost with another value"),
@@ -258,6 +261,17 @@ def test_object_without_equality_is_compared_by_its_state():
 def test_value_that_would_not_come_back_is_refused(value, change):
     with pytest.raises(baton.AppError, match=f"unstorable_value.*{change}: use plain data"):
         CheckedSerializer(JsonPlusSerializer()).dumps_typed(value)
+
+
+@pytest.mark.parametrize("value", [{("secret", 1)}, object()])
+async def test_refused_value_is_logged_with_its_key(value, caplog):
+    app = App(with_cart(lambda state: {"messages": ["fine"], "cart": [value]}))
+    assert await app.say("go") == "unstorable_value"
+    assert "the key 'cart'" in caplog.text and "secret" not in caplog.text
+    caplog.clear()
+    with pytest.raises(baton.ApplicationError, match="unstorable_value"):
+        await app.start({"messages": ["fine"], "cart": [value]})
+    assert "the key 'cart'" in caplog.text
 
 
 async def test_each_way_into_a_thread_is_checked():

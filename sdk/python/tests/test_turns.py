@@ -144,14 +144,18 @@ async def test_only_a_transient_failure_is_retried(error, retry_on, expected, ne
 
 
 @pytest.mark.parametrize(
-    "result", [{"messages": [AIMessage("", artifact=object())]}, {"messages": [RemoveMessage("unknown")]}]
+    "result, code",
+    [
+        ({"messages": [AIMessage("", artifact=object())]}, "unstorable_value"),
+        ({"messages": [RemoveMessage("unknown")]}, "handler_error"),
+    ],
 )
-async def test_thread_goes_on_after_a_result_that_cannot_be_saved(result):
+async def test_thread_goes_on_after_a_result_that_cannot_be_saved(result, code):
     runs = []
     app = App(
         one_node(lambda state: runs.append(None) or (result if len(runs) == 1 else {"messages": [AIMessage("fine")]}))
     )
-    assert await app.say("first") == "handler_error"
+    assert await app.say("first") == code
     assert await app.texts() == ["first"]
     assert await app.say("second") is None
     assert await app.texts() == ["first", "second", "fine"]

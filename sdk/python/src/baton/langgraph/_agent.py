@@ -298,7 +298,8 @@ class Agent:
         return self._graph.copy({"checkpointer": saver})
 
     def _pack(self, tx: Tx[Any], value: Any) -> tuple[str, str]:
-        type, data = CheckedSerializer(self._saver(tx).serde).dumps_typed(value)
+        parts = value.items() if isinstance(value, dict) else ()
+        type, data = CheckedSerializer(self._saver(tx).serde).dumps_typed(value, parts)
         return type, base64.b64encode(data).decode()
 
     def _check_prunable(self) -> None:
@@ -359,6 +360,8 @@ class Agent:
             else:
                 await self._run(t, saver, value, work)
         except Exception as error:
+            if isinstance(error, AppError):  # clients get only its code, and the SDK logs only other exceptions
+                log.warning("the thread %r of %s has failed: %s", t.key, t.session, error)
             if _failures.is_transient(error, self._retry_on):
                 raise
             raise _failures.make_permanent(error) from error

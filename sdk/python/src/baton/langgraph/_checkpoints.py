@@ -135,7 +135,9 @@ class Checkpoints(BaseCheckpointSaver[str]):
             if channel in checkpoint["channel_versions"] and channel not in values
         }
         changed = {
-            channel: await self._serialize(thread, values[channel]) for channel in new_versions if channel in values
+            channel: await self._serialize(thread, values[channel], [(channel, values[channel])])
+            for channel in new_versions
+            if channel in values
         }
         body = await self._serialize(
             thread, [{**checkpoint, "channel_values": {}}, get_checkpoint_metadata(config, metadata)]
@@ -203,7 +205,7 @@ class Checkpoints(BaseCheckpointSaver[str]):
             progress.counters.setdefault(ns, {}).update(counters)
         if not slots:
             return
-        serialized = {slot: await self._serialize(thread, pairs) for slot, pairs in slots.items()}
+        serialized = {slot: await self._serialize(thread, pairs, pairs) for slot, pairs in slots.items()}
         taken = len(as_list(slots[TAKEN][-1][1])) if TAKEN in slots else 0
         interrupts = [
             one.id for channel, value in writes if channel == INTERRUPT for one in as_list(value) if hasattr(one, "id")
@@ -308,10 +310,10 @@ class Checkpoints(BaseCheckpointSaver[str]):
             "this would block the event loop: use the graph's async methods, such as ainvoke and aget_state"
         )
 
-    async def _serialize(self, thread: str, value: Any) -> tuple[str, bytes]:
+    async def _serialize(self, thread: str, value: Any, parts: Sequence[Sequence[Any]] = ()) -> tuple[str, bytes]:
         """Does not yield before it has the bytes, because the graph may go on to change the value."""
         try:
-            return self._checked.dumps_typed(value)
+            return self._checked.dumps_typed(value, parts)
         except Exception:
             async with self._commits.writing(thread):  # fails all later writes
                 raise

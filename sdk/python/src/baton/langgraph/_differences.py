@@ -10,6 +10,7 @@ from collections.abc import Mapping, Set
 from datetime import datetime
 from typing import Any
 
+from langchain_core.messages import AIMessage
 from langgraph.types import Send
 
 from baton.adapter import are_same_beside_fields, is_equal, is_model, is_record, named_parts
@@ -109,6 +110,10 @@ def _list_fields(value: Any) -> Mapping[str, Any] | None:
     """Returns None unless the value has named parts."""
     if is_model(value):
         fields = named_parts(value)
+        if isinstance(value, AIMessage) and "parsed" in value.additional_kwargs:
+            # ChatOpenAI puts a structured reply there as an object, and also accepts the dict that comes back.
+            plain = value.model_dump(include={"additional_kwargs": {"parsed"}})["additional_kwargs"]
+            fields = {**fields, "additional_kwargs": value.additional_kwargs | plain}
         if value.model_extra:  # a model that allows extra fields takes its stored computed fields for such
             return {name: part for name, part in fields.items() if name not in type(value).model_computed_fields}
         return fields

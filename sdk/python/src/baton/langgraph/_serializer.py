@@ -4,6 +4,8 @@ That serializer raises no error for what it cannot build again: it returns None,
 values. The graph would go on with that, and its next checkpoint would replace the stored object.
 """
 
+import logging
+from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import Any
 
@@ -18,6 +20,8 @@ from baton.adapter import is_record, named_parts, unwrap
 
 from ._differences import find_difference
 
+log = logging.getLogger("baton")
+
 # LangChain's own messages keep any stored field. They are most of a long thread, so a read does not build them twice.
 _MESSAGES = "langchain_core.messages."
 
@@ -28,12 +32,31 @@ class CheckedSerializer(SerializerProtocol):
     def __init__(self, serde: SerializerProtocol) -> None:
         self._serde = serde
 
-    def dumps_typed(self, obj: Any) -> tuple[str, bytes]:
-        data = self._serde.dumps_typed(obj)
+    def dumps_typed(self, obj: Any, parts: Iterable[Sequence[Any]] = ()) -> tuple[str, bytes]:
+        """`parts` are the keys and values of the state that `obj` contains. A refusal names the key, and is logged."""
+        data = self._try_dump(obj)
+        if not isinstance(data, str):
+            return data
+        place = "a value"
+        for key, part in parts:
+            if isinstance(problem := self._try_dump(part), str):
+                place = f"the key {key!r}"
+                data = problem
+                break
+        refusal = _refuse_write(place, data)
+        log.error("%s", refusal)
+        raise refusal
+
+    def _try_dump(self, obj: Any) -> tuple[str, bytes] | str:
+        """Returns the serialized value, or why it is refused."""
+        try:
+            data = self._serde.dumps_typed(obj)
+        except TypeError as error:
+            return f"fails ({error})"
         if change := find_difference(obj, self._serde.loads_typed(data)):
-            raise _refuse_write(f"would return {change}")
+            return f"would return {change}"
         if loss := _find_loss(self._serde, *data):
-            raise _refuse_write(f"could not read back {loss}")
+            return f"could not read back {loss}"
         return data
 
     def loads_typed(self, data: tuple[str, bytes]) -> Any:
@@ -50,10 +73,11 @@ class CheckedSerializer(SerializerProtocol):
         return value
 
 
-def _refuse_write(problem: str) -> AppError:
+def _refuse_write(place: str, problem: str) -> AppError:
     return AppError(
         "unstorable_value",
-        f"LangGraph's serializer {problem}: use plain data there, or a class at the top level of a module whose"
+        f"cannot store {place}, because LangGraph's serializer {problem}:"
+        " use plain data there, or a class at the top level of a module whose"
         " constructor takes all its fields by name and leaves them as they are. In a model, annotate each field with"
         " its exact class, exclude none, keep no data in private attributes, and set validate_by_name=True for aliases",
         permanent=True,
