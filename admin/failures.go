@@ -18,11 +18,12 @@ const (
 //
 // A task that is held is in the same list. It has not ended, and continues by itself once its code fits again.
 type FailureInfo struct {
-	ID   string    `json:"id"`            // 16 hexadecimal digits
-	Kind string    `json:"kind"`          // FailureOfAlarm, FailureOfResult, FailureOfMessage or FailureOfHeldTask
-	Name string    `json:"name"`          // of the alarm, the task, or the message's method
-	Key  string    `json:"key,omitempty"` // of the task
-	To   string    `json:"to,omitempty"`  // the message's receiver
+	ID   string    `json:"id"`             // 16 hexadecimal digits
+	Kind string    `json:"kind"`           // FailureOfAlarm, FailureOfResult, FailureOfMessage or FailureOfHeldTask
+	Name string    `json:"name"`           // of the alarm, the task, or the message's method
+	Key  string    `json:"key,omitempty"`  // of the task
+	To   string    `json:"to,omitempty"`   // the receiver of a message that has returned
+	From string    `json:"from,omitempty"` // the sender of a message that the session's code could not read
 	At   time.Time `json:"at"`
 	// Code and Message are the error of the handler's last run, or the reason why a message has returned or a task is
 	// held.

@@ -149,6 +149,9 @@ func formatFailure(f admin.FailureInfo) string {
 	case admin.FailureOfHeldTask:
 		return fmt.Sprintf("failure %s, held task %q, key %q", f.ID, f.Name, f.Key)
 	case admin.FailureOfMessage:
+		if f.From != "" {
+			return fmt.Sprintf("failure %s, message %q from %q", f.ID, f.Name, f.From)
+		}
 		return fmt.Sprintf("failure %s, message %q to %q", f.ID, f.Name, f.To)
 	}
 	return fmt.Sprintf("failure %s, alarm %q", f.ID, f.Name)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
@@ -30,6 +31,8 @@ type Request struct {
 	from   uint32 // the state version before an upgrade
 	peer   string // the receiver of an undeliverable message
 	err    error  // the argument of a failure hook or a result handler
+	// needsAllFields is set if Payload is a method's request that no caller could send again.
+	needsAllFields bool
 }
 
 // Context returns the handler's context.
@@ -95,6 +98,11 @@ func (m *Mux) Use(middleware ...Middleware) {
 
 // dispatch is the innermost Invoker: it runs the handler.
 func (m *Mux) dispatch(r Request) ([]byte, error) {
+	if r.needsAllFields && r.method != nil && r.method.checkFields != nil {
+		if err := r.method.checkFields(r.Payload); err != nil {
+			return nil, handler.UnreadableError{Reason: wire.AsError(err).Message}
+		}
+	}
 	switch r.Kind {
 	case KindAlarm:
 		return nil, m.onAlarm(r.Tx, r.Method, r.Payload)
@@ -159,6 +167,7 @@ func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 		Kind: requestKinds[c.Origin], Method: c.Method, Payload: c.Payload, Fence: Fence(tx.Fence()), Tx: &Tx{tx: tx},
 		method: a.methods[c.Method], member: Member(c.Member), peer: c.Peer, err: c.Err, from: c.StateVersion,
 	}
+	r.needsAllFields = c.IsCommit || r.Kind == KindMessage || r.Kind == KindUndeliverable
 	if c.Creates {
 		r.Kind = KindCreate
 	}

@@ -35,6 +35,8 @@ type method struct {
 	write  Handler
 	read   ReadHandler
 	stream func(tx *Tx, e *handler.StreamEvent, payload []byte) error
+	// checkFields is set for a typed method. It fails if decoding would drop a field of a request.
+	checkFields func(payload []byte) error
 	// hasEndHook is set for a stream whose StreamHooks.End is not nil.
 	hasEndHook bool
 }

@@ -2,6 +2,7 @@ package handlers
 
 import (
 	"errors"
+	"reflect"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -164,9 +165,11 @@ func (s *Stream[Out]) Send(m Out) error {
 }
 
 // SetData stores v with the stream, as up to 4 KiB of JSON. It fails with [baton.ErrStreamEnded], BAD_PAYLOAD or
-// VALUE_TOO_LARGE.
+// VALUE_TOO_LARGE. It keeps unknown fields like [TypedKey.Set].
 func (s *Stream[Out]) SetData(v any) error {
-	data, err := codec.EncodeStoredAny(baton.JSON, v, "data", s.info.Name)
+	s.refresh()
+	readStored := func() ([]byte, error) { return s.info.Data, nil }
+	data, err := codec.EncodeOverAs(baton.JSON, v, reflect.TypeOf(v), readStored, "data", s.info.Name)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package handlers
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/baton-cluster/baton"
@@ -35,8 +36,9 @@ type TypedTask[In any] struct {
 //
 // done is a handler that gets run's result, or the last attempt's error, with the code and text but
 // not the type. It takes effect exactly once, unless the task is cancelled. If done fails, it is
-// retried and then reported like an alarm; see [Mux.OnAlarm]. The same happens, without a call of done, if the result does
-// not decode to an Out.
+// retried and then reported like an alarm; see [Mux.OnAlarm].
+//
+// If In or Out cannot hold all of the stored input or result, as after a rollback, the task waits for a build that can.
 //
 // name has 1 to 64 letters, digits, and any of "_.-". Task panics if the name or an option is invalid.
 func Task[In, Out any](
@@ -53,9 +55,9 @@ func Task[In, Out any](
 		o.apply(def)
 	}
 	def.run = func(t *TaskCtx, input []byte) ([]byte, error) {
-		in, err := codec.Decode[In](def.codec, input, "input", name)
+		in, err := codec.DecodeAll[In](def.codec, input, "input", name)
 		if err != nil {
-			return nil, Permanent(err)
+			return nil, t.attempt.Steps.HoldUnreadable(err)
 		}
 		out, err := run(t, in)
 		if err != nil {
@@ -68,9 +70,9 @@ func Task[In, Out any](
 		if err != nil {
 			return done(tx, *new(Out), err)
 		}
-		out, err := codec.Decode[Out](def.codec, result, "result", name)
+		out, err := codec.DecodeAll[Out](def.codec, result, "result", name)
 		if err != nil {
-			return err // the task has succeeded, and another build can read its result
+			return handler.UnreadableError{Reason: wire.AsError(err).Message}
 		}
 		return done(tx, out, nil)
 	}
@@ -255,9 +257,18 @@ func (t *TaskCtx) Checkpoint(v any) error {
 }
 
 // Resume decodes the last checkpoint of the earlier attempts into the value that v points to, and
-// reports whether there was a checkpoint. A checkpoint that was saved in a [Step] ends with that step.
+// reports whether there was a checkpoint. A checkpoint that was saved in a [Step] ends with that step. If v cannot
+// hold all of the checkpoint, the task is held, and must return.
 func (t *TaskCtx) Resume(v any) (bool, error) {
-	return decodeCheckpoint(t.attempt.Steps.Current().Checkpoint, v, t.attempt.Name)
+	data := t.attempt.Steps.Current().Checkpoint
+	ok, err := decodeCheckpoint(data, v, t.attempt.Name)
+	if ok {
+		err = codec.CheckFields(baton.JSON, data, reflect.TypeOf(v).Elem(), "checkpoint", t.attempt.Name)
+	}
+	if err != nil {
+		return false, t.attempt.Steps.HoldUnreadable(err)
+	}
+	return ok, nil
 }
 
 // taskDefinitions returns the Mux's tasks for a task.Runner, wrapped in the middleware.

@@ -1,25 +1,37 @@
 package handlers
 
 import (
+	"reflect"
+
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire/codec"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Handle is [Mux.Handle] for a typed method. A request that does not decode fails with
-// [baton.CodeBadPayload], and h does not run.
+// [baton.CodeBadPayload], and h does not run. A message or a [Commit] with a field that is not empty, and that Req does
+// not declare, waits for a build that declares it, and then becomes failed work.
 func Handle[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res], h func(tx *Tx, req Req) (Res, error)) {
 	mux.Handle(m.Name(), untypedHandler(m, h))
+	addFieldCheck(mux, m)
 }
 
 // HandleInternal is [Mux.HandleInternal] for a typed method; see [Handle].
 func HandleInternal[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res], h func(tx *Tx, req Req) (Res, error)) {
 	mux.HandleInternal(m.Name(), untypedHandler(m, h))
+	addFieldCheck(mux, m)
 }
 
 // HandleRead is [Mux.HandleRead] for a typed method; see [Handle].
 func HandleRead[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res], h func(v *View, req Req) (Res, error)) {
 	mux.HandleRead(m.Name(), untypedHandler(m, h))
+	addFieldCheck(mux, m)
+}
+
+func addFieldCheck[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res]) {
+	mux.methods[m.Name()].checkFields = func(payload []byte) error {
+		return codec.CheckFields(m.Codec(), payload, reflect.TypeFor[Req](), "request", m.Name())
+	}
 }
 
 func untypedHandler[State, Req, Res any](

@@ -45,8 +45,9 @@ func failureInfo(k worker.Kept, row *wire.SessionRow) admin.FailureInfo {
 	}
 	if k.Timer.IsTask() {
 		info.Kind, info.Name, info.Key = admin.FailureOfResult, k.Timer.GetName(), k.Timer.GetKey()
-	} else if k.GetTo() != "" {
+	} else if k.GetMethod() != "" {
 		info.Kind, info.Name, info.To = admin.FailureOfMessage, k.GetMethod(), k.GetTo()
+		info.From = k.GetFrom()
 	}
 	if slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool { return t.IsHeld() && t.GetId().Equal(k.Timer) }) {
 		info.Kind = admin.FailureOfHeldTask

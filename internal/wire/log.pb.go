@@ -77,7 +77,7 @@ const (
 	TimerKind_TIMER_KIND_ALARM      TimerKind = 0 // the alarm handler of the node runs
 	TimerKind_TIMER_KIND_APP_ALARM  TimerKind = 1 // the alarm handler of an app runs
 	TimerKind_TIMER_KIND_TASK       TimerKind = 2 // the task's next attempt begins, or its result handler runs
-	TimerKind_TIMER_KIND_RETURNED   TimerKind = 3 // nothing: the timer only keeps a returned message for an operator
+	TimerKind_TIMER_KIND_RETURNED   TimerKind = 3 // nothing: the timer only keeps a returned or unreadable message for an operator
 	TimerKind_TIMER_KIND_STREAM     TimerKind = 4 // once the stream has closed, its close hook runs in the node
 	TimerKind_TIMER_KIND_APP_STREAM TimerKind = 5 // likewise, in an app
 )
@@ -5937,7 +5937,8 @@ type FailedWork struct {
 	Error         *Reply                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // of the handler's last run; for a message, the reason of its return
 	WallUs        int64                  `protobuf:"varint,3,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
 	Later         uint64                 `protobuf:"varint,4,opt,name=later,proto3" json:"later,omitempty"` // occurrences of a recurring alarm that have failed since, and are not kept
-	To            string                 `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`        // of a message
+	To            string                 `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`        // of a message that has returned
+	From          string                 `protobuf:"bytes,240,opt,name=from,proto3" json:"from,omitempty"`  // of a message that its receiver keeps, because its code could not read it
 	Method        string                 `protobuf:"bytes,6,opt,name=method,proto3" json:"method,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5999,6 +6000,13 @@ func (x *FailedWork) GetLater() uint64 {
 func (x *FailedWork) GetTo() string {
 	if x != nil {
 		return x.To
+	}
+	return ""
+}
+
+func (x *FailedWork) GetFrom() string {
+	if x != nil {
+		return x.From
 	}
 	return ""
 }
@@ -18177,14 +18185,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x18\n" +
 	"\aexcused\x18\x02 \x01(\rR\aexcused\x12\x15\n" +
 	"\x06ran_us\x18\x03 \x01(\x04R\x05ranUs\x12\x14\n" +
-	"\x05alike\x18\x04 \x01(\rR\x05alike\"\xa5\x01\n" +
+	"\x05alike\x18\x04 \x01(\rR\x05alike\"\xba\x01\n" +
 	"\n" +
 	"FailedWork\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\x04R\x05cause\x12*\n" +
 	"\x05error\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\x05error\x12\x17\n" +
 	"\awall_us\x18\x03 \x01(\x03R\x06wallUs\x12\x14\n" +
 	"\x05later\x18\x04 \x01(\x04R\x05later\x12\x0e\n" +
-	"\x02to\x18\x05 \x01(\tR\x02to\x12\x16\n" +
+	"\x02to\x18\x05 \x01(\tR\x02to\x12\x13\n" +
+	"\x04from\x18\xf0\x01 \x01(\tR\x04from\x12\x16\n" +
 	"\x06method\x18\x06 \x01(\tR\x06method\"\xc7\x01\n" +
 	"\x0eResolveFailure\x12,\n" +
 	"\x05timer\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x05timer\x12\x14\n" +

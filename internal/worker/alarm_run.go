@@ -134,7 +134,7 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 		run.committed = func(*wire.Result) { w.counters.add(closeOutcomes[state.GetStream().GetEnd().GetReason()]) }
 	case reply.GetCode() == wire.Code_OK:
 		run.committed = func(*wire.Result) { w.counters.add(AlarmOK) }
-	case state.GetFailures()+1 < AlarmAttempts && !r.permanent:
+	case state.GetFailures()+1 < AlarmAttempts && !r.permanent && !r.unreadable:
 		state.Failures++
 		log(AlarmRetried, "an alarm failed and will be retried")
 		after := microseconds(handler.Backoff(alarmBackoff, state.GetFailures(), s.id))
@@ -143,6 +143,10 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 		state.Failures++
 		log(AlarmFailed, "an alarm failed and will not be retried")
 		state.Failure = &wire.Reply{Code: reply.GetCode(), Message: wire.Clip(reply.GetMessage(), failureBytesMax)}
+		if r.unreadable { // the failure hook could not read the result either
+			w.keepFailure(s.id, id.Label(), state)
+			return setAlarmAgain(id, state, keptUS)
+		}
 		return setAlarmAgain(id, state, 0)
 	}
 	if id.IsStream() {

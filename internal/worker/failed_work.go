@@ -21,6 +21,7 @@ import (
 //	an alarm or a task's result  its own alarm, which is then not due
 //	a recurring alarm            its own alarm, which continues. Further failures are only counted
 //	a returned message           a timer of its own kind
+//	an unreadable message        the same, at its receiver
 //	a held task                  its own timer, which continues; see wire.Timer.IsHeld
 //
 // An operator retries or discards failed work with a node's call of wire.ResolveMethod.
@@ -75,9 +76,9 @@ func (w *Worker) keepFailure(session, alarm string, state *wire.TimerState) {
 	state.Failure = nil
 }
 
-// keepMessage returns the change that stores an undeliverable message in a new timer of its sender, where an operator
+// keepMessage returns the change that stores a message whose delivery d has failed in a new timer, where an operator
 // can retry or discard it. It returns nil if the session already stores too many such messages.
-func keepMessage(over *handler.Overlay, m *wire.Message, now time.Time) *wire.TimerChange {
+func keepMessage(over *handler.Overlay, m *wire.Message, d *wire.Delivery, now time.Time) *wire.TimerChange {
 	count, size := 0, 0
 	for _, t := range over.Timers() {
 		if t.GetId().GetKind() == wire.TimerKind_TIMER_KIND_RETURNED {
@@ -89,10 +90,15 @@ func keepMessage(over *handler.Overlay, m *wire.Message, now time.Time) *wire.Ti
 	}
 	kept := &wire.FailedWork{
 		Cause:  m.GetCause(),
-		Error:  &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()},
 		WallUs: now.UnixMicro(),
-		To:     m.GetTo(),
 		Method: m.GetMethod(),
+	}
+	if m.GetFailure() == wire.Code_OK {
+		kept.From = m.GetFrom()
+		kept.Error = &wire.Reply{Code: d.GetFailure(), Message: d.GetFailureText()}
+	} else {
+		kept.To = m.GetTo()
+		kept.Error = &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()}
 	}
 	return &wire.TimerChange{
 		Id:      &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_RETURNED, Name: fmt.Sprintf("%016x", m.GetCause())},
@@ -142,6 +148,9 @@ func (w *Worker) runFailedWork(tx *handler.Tx, a *wire.Timer, hook bool) error {
 			FailureText: kept.GetError().GetMessage(),
 		}, false)
 		client, exists = r.messageClient(), r.outcome == nil
+	case kept.GetFrom() != "":
+		r = w.newMessageRequest(tx.Session(), &wire.Message{From: kept.GetFrom(), Method: kept.GetMethod(), Payload: a.GetPayload()}, false)
+		client, exists = r.messageClient(), !hook
 	case hook:
 		client, exists = r.aimAtAlarm(a, state, kept.GetError()), w.hasFailureHook(a.GetId())
 	default:

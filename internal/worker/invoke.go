@@ -115,6 +115,10 @@ func (run *handlerRun) runHandler() (*wire.Write, error) {
 		if _, notRun := err.(handler.NotRunError); notRun || err == errNotServed {
 			return nil, err
 		}
+		r.unreadable = errors.As(err, new(handler.UnreadableError))
+		if r.unreadable && run.w.awaitsReadingBuild(run.fence.Session, r) {
+			return nil, errAwaitsBuild
+		}
 		r.permanent = errors.As(err, new(handler.PermanentError))
 		return r.failWith(err), nil
 	}

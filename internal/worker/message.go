@@ -104,6 +104,8 @@ type delivery struct{ message *wire.Message }
 // If the hook for an undeliverable message fails or is missing, the Write stores the message for an operator. If the
 // session already stores too many, the message and those behind it wait until the hook succeeds or there is space. Only
 // if there is no hook either is the message dropped.
+//
+// A message that this build cannot read is stored likewise, so that a retry can deliver it. Without space it returns.
 func (d delivery) run(b *batch, r *request) (*wire.Write, error) {
 	w, err := b.invokeHandler(r, r.messageClient(), b.act.opener)
 	if err != nil {
@@ -111,9 +113,9 @@ func (d delivery) run(b *batch, r *request) (*wire.Write, error) {
 	}
 	reply := w.GetReply()
 	from := &wire.Delivery{Id: r.seq, Failure: reply.GetCode(), FailureText: wire.Clip(reply.GetMessage(), failureBytesMax)}
-	if r.origin == handler.FromUndeliverable && reply.GetCode() != wire.Code_OK {
-		switch keep := keepMessage(b.over, d.message, b.s.w.cfg.Wall()); {
-		case isMissingHook(reply) && keep == nil:
+	if r.unreadable || r.origin == handler.FromUndeliverable && reply.GetCode() != wire.Code_OK {
+		switch keep := keepMessage(b.over, d.message, from, b.s.w.cfg.Wall()); {
+		case keep == nil && (isMissingHook(reply) || r.origin == handler.FromMessage):
 		case keep == nil:
 			return nil, handler.ReplyError(reply)
 		default:
@@ -130,6 +132,9 @@ func (d delivery) finish(b *batch, r *request, _ *wire.Result, err error) {
 	case err == nil:
 		s.inbox.delivered = r.seq
 		s.w.recordDelivery(s.id, d.message, r.reply)
+		if r.unreadable {
+			s.w.cfg.Logger.Error("this build cannot read a message: see baton session show", "session", s.id, "err", r.reply.GetMessage())
+		}
 	case r.origin == handler.FromUndeliverable && s.inbox.unkept != r.seq:
 		s.inbox.unkept = r.seq
 		s.w.counters.add(HookFailed)

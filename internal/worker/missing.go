@@ -47,6 +47,23 @@ func (s *session) awaitsHandler(t *wire.Timer) bool {
 	return true
 }
 
+var errAwaitsBuild = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the work waits for a build that can read its input")}
+
+// awaitsReadingBuild reports whether a message or a task's result that this build cannot read must still wait for another
+// build. A deploy does not prolong that wait, because a message delays those behind it.
+func (w *Worker) awaitsReadingBuild(session string, r *request) bool {
+	a := handler.Absence{Session: session}
+	switch r.origin {
+	case handler.FromMessage:
+		a.Description = fmt.Sprintf("some fields of the message %q", r.method)
+	case handler.FromTaskResult:
+		a.Description = fmt.Sprintf("some fields of the result of the task %q", r.method)
+	default:
+		return false
+	}
+	return !w.absences.NoteWait(a, w.cfg.Clock.Now(), w.cfg.Logger)
+}
+
 // isDeploying reports whether the nodes have different versions. No work fails for a missing handler meanwhile,
 // however long the deploy takes.
 func (w *Worker) isDeploying() (is bool) {

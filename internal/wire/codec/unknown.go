@@ -24,9 +24,13 @@ import (
 //
 // readStored returns the stored value, or nil if there is none. It is called only if T can have unknown fields.
 func EncodeOver[T any](c Codec, v T, readStored func() ([]byte, error), role, name string) ([]byte, error) {
-	t := reflect.TypeFor[T]()
-	data, err := EncodeStored(c, v, role, name)
-	if err != nil || c != (JSON{}) || !describeType(t).hasFields {
+	return EncodeOverAs(c, v, reflect.TypeFor[T](), readStored, role, name)
+}
+
+// EncodeOverAs is EncodeOver for a value that is later decoded as the type t, which may be nil if v is.
+func EncodeOverAs(c Codec, v any, t reflect.Type, readStored func() ([]byte, error), role, name string) ([]byte, error) {
+	data, err := encodeAs(c, v, t, role, name)
+	if err != nil || c != (JSON{}) || t == nil || !describeType(t).hasFields {
 		return data, err
 	}
 	stored, err := readStored()
@@ -48,18 +52,25 @@ func EncodeOver[T any](c Codec, v T, readStored func() ([]byte, error), role, na
 }
 
 // DecodeAll is Decode for a reader that must not overlook a part of the value, as it would after a field was renamed.
-// With the codec JSON, it also fails if data has a field that T does not know, unless that field is empty.
+// It also fails like CheckFields.
 func DecodeAll[T any](c Codec, data []byte, role, name string) (T, error) {
-	v, err := Decode[T](c, data, role, name)
-	if err != nil || c != (JSON{}) {
-		return v, err
+	if err := CheckFields(c, data, reflect.TypeFor[T](), role, name); err != nil {
+		return *new(T), err
 	}
-	t := reflect.TypeFor[T]()
+	return Decode[T](c, data, role, name)
+}
+
+// CheckFields fails with BAD_PAYLOAD if the codec is JSON, and data has a field that is not empty and that the type t
+// does not know. It accepts data that does not decode at all.
+func CheckFields(c Codec, data []byte, t reflect.Type, role, name string) error {
+	if c != (JSON{}) {
+		return nil
+	}
 	if u, _ := findUnknownTo(t, data); u != nil && u.example != "" {
-		return *new(T), wire.Errorf(wire.Code_BAD_PAYLOAD,
+		return wire.Errorf(wire.Code_BAD_PAYLOAD,
 			"cannot decode the %s of %q: it has the field %s, which %v does not declare", role, name, u.example, t)
 	}
-	return v, nil
+	return nil
 }
 
 // unknown holds the unknown fields in a stored object or array.

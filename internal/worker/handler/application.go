@@ -103,6 +103,8 @@ type Call struct {
 	Origin  Origin
 	Method  string // the name of the method, or of the alarm or task
 	Payload []byte // a copy, which the application may change
+	// IsCommit is set if the call is a step of a workflow.
+	IsCommit bool
 	// Timer identifies the alarm or task whose handler, result handler or failure hook runs. It is nil for other calls.
 	Timer *wire.TimerID
 	// Peer is the id of the sending session for a message, the id of the intended receiver for an undeliverable

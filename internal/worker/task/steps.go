@@ -247,6 +247,13 @@ func (s *Steps) Hold(key, why string) error {
 	return s.end(holdf("the code cannot read the outcome of %s: %s", describeKey(key), why))
 }
 
+// HoldUnreadable holds the task, also one without steps, because its code cannot read its input or its checkpoint.
+func (s *Steps) HoldUnreadable(why error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.end(holdf("the code %s", wire.AsError(why).Message))
+}
+
 // use is a way in which a task uses its session, in the words of an error.
 type use string
 
