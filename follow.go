@@ -11,11 +11,11 @@ import (
 // owner runs the method again after the session has changed, at most every 50 ms. The loop goes on through moves and
 // failovers, and never goes back to an older reply. A slow loop skips replies, and gets the latest.
 //
-// If the method fails, the loop gets that error, and may continue: it gets a reply again when the method succeeds. These
-// errors are the last element, so the loop never ends without an error unless you leave it:
+// If the method fails or is missing, the loop gets that error, and may continue: it gets a reply again when the method
+// succeeds. These errors are the last element, so the loop never ends without an error unless you leave it:
 //
 //   - an error that matches that of ctx, and [Session.Err];
-//   - [CodeUnknownMethod], [CodeNotReadOnly], and the error for a method that has crashed its processes;
+//   - the error for a method that has crashed its processes;
 //   - [CodeTooMany] if the client follows 64 queries of the session already.
 func (s *Session) Follow(ctx context.Context, method string, payload []byte) iter.Seq2[[]byte, error] {
 	return s.s.Follow(ctx, method, payload)

@@ -210,9 +210,7 @@ func (f *followedQuery) runHandler(rd *read) *wire.FollowedReply {
 		reply.Message = concealedText
 	}
 	reply.Hash = hashReply(reply)
-	// No change of the session cures the first two errors, and another run after the others might crash a process again.
-	reply.Last = reply.Code == wire.Code_UNKNOWN_METHOD || reply.Code == wire.Code_NOT_READ_ONLY ||
-		reply.Code == wire.Code_APP_CRASHED || r.permanent
+	reply.Last = reply.Code == wire.Code_APP_CRASHED || r.permanent // another run might crash a process again
 	return reply
 }
 

@@ -144,8 +144,8 @@ func TestExpulsionEndsFollowedQueries(t *testing.T) {
 func TestOnlyAQueryCanBeFollowed(t *testing.T) {
 	run(t, registerTable, func(t *testing.T, a *app) {
 		table := a.open("table:1")
-		a.follow(table, "missing").want(baton.CodeUnknownMethod, "end")
-		a.follow(table, runAction.Name()).want(baton.CodeNotReadOnly, "end")
+		a.follow(table, "missing").want(baton.CodeUnknownMethod)
+		a.follow(table, runAction.Name()).want(baton.CodeNotReadOnly)
 		a.follow(table, "").want(baton.CodeBadRequest, "end")
 	})
 }

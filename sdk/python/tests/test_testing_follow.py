@@ -40,3 +40,9 @@ async def test_tab_follows_its_own_hand_through_an_error():
     await hand.stop()
     await ada.call(take, "three")
     assert (hand.replies, hand.error, hand.ended) == ([None, "ace", "two"], None, True)
+
+
+async def test_missing_query_stays_followed():
+    ada = await TestSession(table).join("ada")
+    missing = await ada.follow("missing")
+    assert (missing.error.code, missing.ended) == ("unknown_method", False)

@@ -70,8 +70,8 @@ test('a failed run goes to onError, and a last error ends the loop', async () =>
   await until(() => errors.length > 0)
   owner.send(reply(1, '1'))
   assert.deepEqual([(await settled(recovered)).value, errors], [1, ['handler_error']])
-  owner.send(failure(1, 'unknown_method', true))
-  await assert.rejects(next(loop), { code: 'unknown_method' })
+  owner.send(failure(1, 'app_crashed', true))
+  await assert.rejects(next(loop), { code: 'app_crashed' })
 })
 
 test('an abort leaves the query and the session, although nobody reads', async () => {

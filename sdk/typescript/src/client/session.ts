@@ -367,9 +367,9 @@ export class Session<T extends AnyType = AnyType> {
    * after the session has changed, at most every 50 ms. The loop reconnects without a time limit, and never goes back
    * to an older reply. A slow loop skips replies, and gets the latest. The page does not become a member.
    *
-   * The loop throws a BatonError when the session or the access ends. It throws `unknown_method` or `not_read_only` if
-   * `method` is not a query, and `too_many` if the handle follows 64 queries already. Only a user's handle that has
-   * credentials or the session's `ticket` can follow a query; a back end's cannot.
+   * The loop throws a BatonError when the session or the access ends. It throws `too_many` if the handle follows 64
+   * queries already. Only a user's handle that has credentials or the session's `ticket` can follow a query; a back
+   * end's cannot.
    */
   async *follow<Name extends keyof Queries<T> & string>(
     method: Name,
