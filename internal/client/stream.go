@@ -22,7 +22,8 @@ var (
 	errStreamClosed = wire.Errorf(wire.Code_STREAM_ENDED, "this client has closed the stream")
 )
 
-// OpenStream opens a stream, and returns when its open hook has taken effect. It fails like Call.
+// OpenStream opens a stream, and returns when its open hook has taken effect. It fails like Call. ctx bounds only
+// the opening; see EndWith.
 func (s *Session) OpenStream(ctx context.Context, name string, argument []byte) (*Stream, error) {
 	if !topic.IsName(name) {
 		return nil, badRequest("the name of a stream has 1 to %d letters, digits, or any of _.-", topic.NameBytesMax)
@@ -34,6 +35,20 @@ func (s *Session) OpenStream(ctx context.Context, name string, argument []byte) 
 	st := &Stream{runner: &s.runner, state: streamState{id: string(reply.Payload)}}
 	s.do(func(time.Duration) { s.machine.followStream(&st.state) })
 	return st, nil
+}
+
+// EndWith cancels the stream when ctx ends, without waiting for its messages. It must be called at most once.
+func (st *Stream) EndWith(ctx context.Context) {
+	s := &st.state
+	cancel := func(time.Duration) {
+		why := wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the context that opened the stream has ended").WithCause(ctx.Err())
+		st.runner.machine.leaveStream(s, why)
+	}
+	st.runner.do(func(time.Duration) {
+		if !s.isOver {
+			s.stopWatching = context.AfterFunc(ctx, func() { st.runner.do(cancel) })
+		}
+	})
 }
 
 // ID returns the id under which handlers know the stream.
@@ -61,7 +76,7 @@ func (st *Stream) await(ctx context.Context, try func(now time.Duration) bool) e
 		case <-ctx.Done():
 		}
 	}
-	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the context has ended while this call waited; the stream goes on").WithCause(ctx.Err())
+	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the context has ended while this call waited").WithCause(ctx.Err())
 }
 
 // Send queues a message, which the caller must not modify afterwards. It blocks while the stream's window is full.

@@ -13,6 +13,8 @@ type streamState struct {
 	id string
 	// changed is closed at the next change for which a goroutine may wait. It is nil while none waits.
 	changed chan struct{}
+	// stopWatching, if set, removes the stream from the context with which it ends.
+	stopWatching func() bool
 
 	// The way up.
 	taken       uint64            // the number of messages that have taken effect
@@ -54,6 +56,9 @@ func (s *streamState) finish(err error) {
 	if !s.isOver {
 		s.isOver, s.err = true, err
 		s.partial = nil
+	}
+	if s.stopWatching != nil {
+		s.stopWatching()
 	}
 	s.isLeaving = true
 	s.notify()

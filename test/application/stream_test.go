@@ -434,6 +434,33 @@ func TestStreamClosesOnceWhenItsClientLeaves(t *testing.T) {
 	}
 }
 
+func TestStreamEndsWithItsContext(t *testing.T) {
+	sp := &speaker{pause: time.Second}
+	run(t, sp.register, func(t *testing.T, a *app) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
+		defer cancel()
+		st, err := talk.Open(ctx, a.open("s").Session, 50)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := recvEnd(t, st, 0); got != 2 || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the stream has ended after %d messages with %v", got, err)
+		}
+		a.wantJournal("s", "cancelled: heard 0, sent 2")
+	})
+}
+
+func TestLeavingTheLoopClosesTheStreamAfterItsMessages(t *testing.T) {
+	run(t, serveTalk(talkHooks{}), func(t *testing.T, a *app) {
+		st := openTalk(t, a.open("s"), 0)
+		sendNumbers(t, st, 0, 1000, 0)
+		for range st.All(t.Context()) {
+			break
+		}
+		a.wantJournal("s", "cancelled: heard 1000, sent 1000")
+	})
+}
+
 func TestClosedStreamEndsItsTask(t *testing.T) {
 	sp := &speaker{pause: 20 * time.Millisecond}
 	run(t, sp.register, func(t *testing.T, a *app) {

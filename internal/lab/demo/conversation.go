@@ -37,7 +37,7 @@ type Conversation struct {
 	received []chat.Token
 }
 
-// OpenConversation opens the stream of a conversation.
+// OpenConversation opens the stream of a conversation, which ends with ctx.
 func OpenConversation(ctx context.Context, session *baton.Session) (*Conversation, error) {
 	stream, err := chat.Stream.Open(ctx, session, struct{}{})
 	if err != nil {
