@@ -66,12 +66,13 @@ type StreamInfo struct {
 	ID     string `json:"id"`
 	Member string `json:"member"`
 	// State is "open", or the reason for which the stream has closed: done, failed, cancelled, lost or too_slow. A
-	// closed stream is listed until its close hook has run, and its client has all messages or is gone.
+	// closed stream is listed until its close hook has run, and its client has all messages or was away for an hour.
 	State        string `json:"state"`
 	Taken        uint64 `json:"taken"`         // messages of the client that have taken effect
 	Sent         uint64 `json:"sent"`          // messages for the client
 	BacklogBytes int    `json:"backlog_bytes"` // of the messages that the session holds for the client
 	Failures     uint32 `json:"failures"`      // consecutive failed runs of its close hook
+	Parked       bool   `json:"parked"`        // it only keeps its messages for a client that was absent
 }
 
 // TaskInfo describes a task of a session.

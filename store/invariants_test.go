@@ -162,7 +162,7 @@ func checkRow(t fataler, s *testStore, r *wire.SessionRow) {
 		t.Fatalf("session %s: change position from the future", r.Id)
 	case s.IsValidOwner(r.Owner) && s.Worker(r.Owner.Worker).StateVersion < r.StateVersion:
 		t.Fatalf("session %s: its owner cannot read its state version", r.Id)
-	case (len(r.Attachments)+len(r.Timers)+len(r.Members) > 0 || r.Closing) == (r.ExpiresUs != 0):
+	case twinInUse(r) == (r.ExpiresUs != 0):
 		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.Id)
 	case !r.Shared && len(receivers(r)) > 1:
 		t.Fatalf("session %s: it is not shared and has %d attachments", r.Id, len(r.Attachments))

@@ -711,6 +711,9 @@ func (g *generator) alarms() (list []*wire.TimerChange) {
 		if g.rarely("kept") {
 			c.State.Kept = &wire.FailedWork{Cause: 1}
 		}
+		if g.rarely("parked") {
+			c.State.Stream = &wire.StreamRecord{Parked: true}
+		}
 		if g.rarely("log time") {
 			c.DueUs = g.time + second
 		}
@@ -767,7 +770,7 @@ func (g *generator) alarmCommand(id string, epoch uint64, o *wire.Owner, r *wire
 		w.GetTimer().Set--
 	}
 	if r.Change > 1 && g.number("a hook instead", 3) == 3 {
-		w.Origin = &wire.Write_Hook{Hook: &wire.HookOrigin{Upgrade: rapid.Bool().Draw(g.t, "upgrade")}}
+		w.Origin = &wire.Write_Hook{Hook: &wire.HookOrigin{Upgrade: rapid.Bool().Draw(g.t, "upgrade"), Upkeep: g.rarely("upkeep")}}
 		for range g.number("members", 2) {
 			m := &wire.Member{Id: g.pick("member", "ada", "bob"), Cause: g.number("cause", 1)}
 			w.Members = append(w.Members, &wire.MemberChange{Member: m, Delete: rapid.Bool().Draw(g.t, "leaves")})

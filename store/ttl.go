@@ -43,7 +43,7 @@ func isUse(tx *state.Tx, c *wire.Write) bool {
 	if from := c.GetNode(); from != nil {
 		return from.GetRenew()
 	}
-	return !c.GetHook().GetUpgrade()
+	return !c.GetHook().GetUpgrade() && !c.GetHook().GetUpkeep()
 }
 
 // applyRenewSession restarts the TTL of a session that has queries or listeners, of which the log has no other record.

@@ -102,6 +102,9 @@ func (w *twin) account() {
 			r.StateBytes += uint64(len(c.Key) + len(c.Value) + 64)
 		}
 		for _, a := range r.Timers {
+			if a.State.GetStream().GetParked() {
+				continue
+			}
 			r.StateBytes += uint64(len(a.Id.Name) + len(a.Id.Key) + len(a.Payload) + max(0, proto.Size(a.State)-384) + 64)
 		}
 		r.Bytes = uint64(2048+len(r.Id)+len(r.Identity)+len(r.Address)) + r.StateBytes
@@ -692,7 +695,8 @@ func (w *twin) detach(r *wire.SessionRow, c *wire.Detach) *wire.Result {
 }
 
 func twinInUse(r *wire.SessionRow) bool {
-	return len(r.Attachments)+len(r.Timers)+len(r.Members) > 0 || r.Closing
+	isWork := func(t *wire.Timer) bool { return !t.State.GetStream().GetParked() }
+	return len(r.Attachments)+len(r.Members) > 0 || slices.ContainsFunc(r.Timers, isWork) || r.Closing
 }
 
 // idle lets the TTL run unless the session is in use.
@@ -937,7 +941,7 @@ func (w *twin) changeMembers(r *wire.SessionRow, c *wire.Write) {
 	r.Closing = r.Closing || c.Close
 	if twinInUse(r) || r.ExpiresUs == 0 {
 		w.idle(r, 0)
-	} else if c.GetNode() == nil && !c.GetHook().GetUpgrade() && !w.isExpiring(r) {
+	} else if c.GetNode() == nil && !c.GetHook().GetUpgrade() && !c.GetHook().GetUpkeep() && !w.isExpiring(r) {
 		r.ExpiresUs = max(r.ExpiresUs, w.cluster.TimeUs+r.TtlUs)
 	}
 }

@@ -70,6 +70,7 @@ func streamInfo(t *wire.Timer, collections []*wire.Collection) admin.StreamInfo 
 		State:        "open",
 		Taken:        t.GetState().GetStream().GetTaken(),
 		Sent:         s.Sent,
+		Parked:       t.GetState().GetStream().GetParked(),
 		BacklogBytes: s.Backlog,
 		Failures:     t.GetState().GetFailures(),
 	}

@@ -40,8 +40,10 @@ const (
 	StreamBacklogMax  = 8 << 20
 	SessionBacklogMax = 64 << 20
 
-	// StreamAbsenceMax is how long an owner waits for the client of a stream.
+	// StreamAbsenceMax is how long an owner waits for the client of a stream before it closes the stream.
 	StreamAbsenceMax = time.Minute
+	// StreamRetention is how long the session then keeps the stream's messages and its end for that client.
+	StreamRetention = time.Hour
 )
 
 // Flow control of streams. Sizes are those that StreamPiece.Cost returns.

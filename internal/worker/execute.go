@@ -70,7 +70,10 @@ func (s *session) takeNextBatch() *batch {
 	if s.upgrade.isNeeded(s) {
 		s.upgrade.offer(b)
 	} else {
-		presenceSource{}.offer(b)
+		streamSource{}.offerUrgent(b)
+		if len(b.reqs) == 0 {
+			presenceSource{}.offer(b)
+		}
 		for i := 0; i < len(sources) && len(b.reqs) == 0; i++ {
 			s.turn = (s.turn + 1) % len(sources)
 			sources[s.turn].offer(b)

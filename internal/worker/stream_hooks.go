@@ -7,6 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire/topic"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/streams"
+	"github.com/baton-cluster/baton/store"
 )
 
 // streamEvent holds the inputs of a stream's hook. One of its fields is set.
@@ -138,16 +139,23 @@ func (m *streamMessage) finish(b *batch, r *request, _ *wire.Result, err error) 
 	}
 }
 
-// streamUpkeep is the work that trims, closes or releases a stream.
+// streamUpkeep is the work that trims, closes, parks or releases a stream.
 type streamUpkeep streams.Step
 
 func (u streamUpkeep) run(b *batch, _ *request) (*wire.Write, error) {
 	if b.over.IsClosing() {
 		return nil, errNotFirst
 	}
-	return b.writeWithoutHandler(func(tx *handler.Tx) error {
+	mayPark := false
+	if u.Park {
+		b.s.w.cfg.View(func(st *store.Reader) { mayPark = st.MayParkStream(b.s.id) })
+	}
+	w, err := b.writeWithoutHandler(func(tx *handler.Tx) error {
 		switch {
-		case u.Release != nil:
+		case mayPark:
+			tx.ParkStream(u.Timer.GetKey())
+			return nil
+		case u.Release != nil, u.Park:
 			tx.ReleaseStream(u.Timer.GetKey(), u.Release)
 			return nil
 		case u.Close != nil:
@@ -156,6 +164,10 @@ func (u streamUpkeep) run(b *batch, _ *request) (*wire.Write, error) {
 		_, err := tx.Trim(wire.StreamList(u.Timer.GetKey()), u.TrimTo)
 		return err
 	})
+	if err == nil {
+		w.Origin = &wire.Write_Hook{Hook: &wire.HookOrigin{Upkeep: true}}
+	}
+	return w, err
 }
 
 func (streamUpkeep) finish(*batch, *request, *wire.Result, error) {}

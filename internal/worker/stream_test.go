@@ -234,6 +234,31 @@ func TestStreamOutlivesItsClientInstance(t *testing.T) {
 	})
 }
 
+func TestClientThatSleptReadsItsMessagesAndThenTheEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c, id := newStreamWorld(t)
+		c.join() // keeps the session from expiring
+		c.say(id, 1, 3, 0)
+		c.awaitTaken(1)
+		c.hangUp()
+		w.run(2 * wire.StreamAbsenceMax)
+		w.wantKeys("lost3", "1")
+		c.attach("a", false)
+		c.attached()
+		c.sendInput(&wire.StreamInput{Stream: id, Received: 1})
+		out := c.streamOutput(func(*wire.StreamOutput) bool { return true })
+		if out.First != 2 || len(out.Pieces) != 2 || out.GetEnd().GetCode() != wire.Code_STREAM_LOST {
+			t.Errorf("the client gets %v", out)
+		}
+		c.sendInput(&wire.StreamInput{Stream: id, Leave: true})
+		c.streamOutput((*wire.StreamOutput).GetReleased)
+		w.wantKeys("lost3", "1")
+		if row := w.row("s"); len(row.GetTimers())+len(row.GetCollections()) > 0 {
+			t.Errorf("the session keeps %v and %v", row.GetTimers(), row.GetCollections())
+		}
+	})
+}
+
 func TestRevokedTabGetsNothingAndCountsAsAbsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c, _ := newStreamWorld(t)

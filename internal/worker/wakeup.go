@@ -195,7 +195,7 @@ func (s *session) deactivateIfIdle() {
 		s.removeClient(name)
 	}
 	working := len(s.calls) > 0 || len(s.act.members) > 0 || s.act.closing || s.inbox.pending || s.isHosted() ||
-		!s.streams.IsEmpty() || s.w.cfg.Clock.Now() < s.activeUntil || s.awaitsCreation()
+		s.streams.NeedsOwner() || s.w.cfg.Clock.Now() < s.activeUntil || s.awaitsCreation()
 	if listeners := len(s.queues); listeners > 0 {
 		s.renewForListeners()
 	} else if !working && !s.hasAlarmDueSoon() && !s.w.isAfterDelay() {

@@ -129,6 +129,8 @@ type Session struct {
 	attempts              int // the number of tasks that are running
 	firstTimerUS          uint64
 	listingBytes          int // 0 exactly if the session has no listing
+	// parked counts the timers of parked streams, and parkedBytes is the size of their lists; see wire.StreamRecord.
+	parked, parkedBytes int
 }
 
 // Attachment records that a client instance is attached. The owner numbers the attachments of its epoch in rising order (S7).
@@ -171,6 +173,8 @@ func (s *Session) code(c *table.Coder) {
 	table.List(c, &s.collections, func(l *collection, c *table.Coder) { l.code(c, s.ID) })
 	codeExpulsions(c, &s.Expulsions)
 	table.Number(c, &s.listingBytes)
+	table.Number(c, &s.parked)
+	table.Number(c, &s.parkedBytes)
 }
 
 // isValid reports whether a session that comes from a snapshot or from another cell satisfies the invariants on which
@@ -244,8 +248,10 @@ func (s *Session) IsAttached(client string) bool {
 }
 
 // IsInUse reports whether the session has an attached client, a timer or a member, or is closing. Its TTL does not run
-// then.
-func (s *Session) IsInUse() bool { return s.HasAttachedClient() || s.DueUS() != 0 }
+// then. The timers of parked streams do not count.
+func (s *Session) IsInUse() bool {
+	return s.HasAttachedClient() || s.timers > s.parked || s.members > 0 || s.Closing
+}
 
 // Expires reports whether the session is going to expire: its TTL is running, and is not infinite.
 func (s *Session) Expires() bool { return s.ExpiresUS != 0 && s.TTLUS != wire.TTLNeverUS }

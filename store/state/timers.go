@@ -48,9 +48,10 @@ func timerKey(k table.Key, id *wire.TimerID) table.Key {
 // against the budgets. Recording a failure fits into this allowance, so it is never refused for lack of space (S9).
 const TimerStateFreeBytes = 384
 
-// TimerBytes returns the bytes that a timer counts towards wire.StateBytesMax and the byte budget, or 0 if t is nil.
+// TimerBytes returns the bytes that a timer counts towards wire.StateBytesMax and the byte budget, or 0 if t is nil. A
+// parked stream must not take the space of a key, so it counts only in Usage.ParkedBytes.
 func TimerBytes(t *wire.Timer) int {
-	if t == nil {
+	if t == nil || t.GetState().GetStream().GetParked() {
 		return 0
 	}
 	if t.GetState().GetStream() != nil {
@@ -96,6 +97,9 @@ func (tx *Tx) ReplaceTimer(s *Session, id *wire.TimerID, t *wire.Timer) {
 	s.timers += int(one(t != nil) - one(old != nil))
 	s.attempts += int(one(t.GetAttempt() != nil) - one(old.GetAttempt() != nil))
 	s.kept += int(one(t.KeepsFailure()) - one(old.KeepsFailure()))
+	stream, oldStream := t.GetState().GetStream(), old.GetState().GetStream()
+	s.parked += int(one(stream.GetParked()) - one(oldStream.GetParked()))
+	s.parkedBytes += int(stream.GetParkedBytes()) - int(oldStream.GetParkedBytes())
 	if t.GetDueUs() != old.GetDueUs() { // each message of a stream rewrites its timer, with the same time
 		tx.findFirstTimer(s)
 	}

@@ -14,6 +14,9 @@ type Usage struct {
 	// separately, because the other members of a shared session must not be able to fill its opener's quota for private
 	// sessions (P9).
 	PrivateBytes, SharedBytes int64
+	// ParkedBytes is the size of the parked streams. It is not part of the sizes above, because a Write cannot delete the
+	// streams of another session when it needs their space. MayParkStream bounds it.
+	ParkedBytes int64
 }
 
 // These sums hold the Usage of each identity, address and API token. Their keys are hashes of those names, to keep the
@@ -23,13 +26,13 @@ var (
 		if s.Identity == "" {
 			return nil, table.Counts{}
 		}
-		return k.Uint(xxhash.Sum64String(s.Identity)), s.usage()
+		return k.Uint(xxhash.Sum64String(s.Identity)), s.usage(!s.Shared, s.Shared)
 	}}
 	usageOfAddress = &table.Sum[Session]{ID: 34, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
 		if len(s.Address) == 0 {
 			return nil, table.Counts{}
 		}
-		return k.Uint(xxhash.Sum64(s.Address)), s.usage()
+		return k.Uint(xxhash.Sum64(s.Address)), s.usage(!s.Shared, s.Shared)
 	}}
 	// usageOfToken counts each session's bytes as both private and shared, so that one limit applies to all sessions of
 	// an API token.
@@ -37,13 +40,13 @@ var (
 		if s.Token == "" {
 			return nil, table.Counts{}
 		}
-		return k.Uint(xxhash.Sum64String(s.Token)), table.Counts{1, int64(s.Bytes()), int64(s.Bytes())}
+		return k.Uint(xxhash.Sum64String(s.Token)), s.usage(true, true)
 	}}
 )
 
-func (s *Session) usage() table.Counts {
-	bytes := int64(s.Bytes())
-	return table.Counts{1, bytes * one(!s.Shared), bytes * one(s.Shared)}
+func (s *Session) usage(asPrivate, asShared bool) table.Counts {
+	bytes := int64(s.Bytes() - s.parkedBytes)
+	return table.Counts{1, bytes * one(asPrivate), bytes * one(asShared), int64(s.parkedBytes + s.parked*wire.StreamRecordBytes)}
 }
 
 // Allowance is the quota of one identity, address or API token, with its usage. Quota is nil if there is no limit.
@@ -54,7 +57,7 @@ type Allowance struct {
 
 func (r *Reader) allowance(q *wire.Quota, sum *table.Sum[Session], hash uint64) Allowance {
 	n := sum.Get(r, table.NewKey().Uint(hash))
-	return Allowance{q, Usage{n[0], n[1], n[2]}}
+	return Allowance{q, Usage{n[0], n[1], n[2], n[3]}}
 }
 
 // Allowances returns the quota and the usage of an identity, and those of a network address. An empty identity or
@@ -99,6 +102,18 @@ func (r *Reader) WouldExceedQuota(s *Session, bytes int) bool {
 	ofIdentity, ofAddress := r.Allowances(s.Identity, s.Address)
 	return ofIdentity.WouldBeExceeded(0, bytes, s.Shared) || ofAddress.WouldBeExceeded(0, bytes, s.Shared) ||
 		r.TokenAllowance(s.Token).WouldBeExceeded(0, bytes, s.Shared)
+}
+
+// MayParkStream reports whether a session would be within its quotas if parked streams counted too. A stream counts until
+// it is parked, so this bounds the parked streams by the size of the quota (P9).
+func (r *Reader) MayParkStream(session string) bool {
+	s := r.Header(session)
+	if s == nil {
+		return false
+	}
+	fits := func(a Allowance) bool { return !a.WouldBeExceeded(0, int(a.ParkedBytes), s.Shared) }
+	ofIdentity, ofAddress := r.Allowances(s.Identity, s.Address)
+	return fits(ofIdentity) && fits(ofAddress) && fits(r.TokenAllowance(s.Token))
 }
 
 // QuotaAllowsListener reports whether a client with the given identity and address may open one more listener, which is

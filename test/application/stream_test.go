@@ -609,6 +609,22 @@ func TestPausedReaderBoundsItsTaskAndHarmsNobody(t *testing.T) {
 	})
 }
 
+func TestAbsenceEndsATaskThatWaitsForItsReader(t *testing.T) {
+	sp := &speaker{padding: 10 << 10}
+	run(t, sp.register, func(t *testing.T, a *app) {
+		s := a.open("s")
+		openTalk(t, s, 1000)
+		s.Drop()
+		a.Advance(65 * time.Second)
+		a.do(a.Join("bob", s), func(tx *handlers.Tx) error {
+			if lines, err := journal.Get(tx); !slices.Contains(lines, "task: stream_ended") {
+				return fmt.Errorf("the journal is %q, %v", lines, err)
+			}
+			return nil
+		})
+	})
+}
+
 func TestBothSidesSendFlatOut(t *testing.T) {
 	thrice := func(_ *handlers.Tx, s *talkServer, m string) error { return s.Send(m + strings.Repeat(" ", 2*len(m))) }
 	run(t, serveTalk(talkHooks{Message: thrice}), func(t *testing.T, a *app) {

@@ -134,7 +134,7 @@ func (s *stage) strikeDuringMoves(n *nemesis, f fault, ids []string) {
 }
 
 // TestStreamsOfAnAbsentClient: a client that is cut off for half a minute keeps its streams, and one that is cut off
-// for longer than the limit loses them, each with one close.
+// for longer than the limit loses them, each with one close. It still reads all that was committed for it.
 func TestStreamsOfAnAbsentClient(t *testing.T) {
 	skipStreamScene(t)
 	sceneOf(t, lightLAN.sleepy(), func(s *stage) {
@@ -149,7 +149,7 @@ func TestStreamsOfAnAbsentClient(t *testing.T) {
 				s.net.heal()
 			})
 			counts := s.settleTalks(l, s.admin)
-			if lost := counts.Closed[checker.StreamLost] > 0; lost != (away > wire.StreamAbsenceMax) {
+			if lost := counts.Closed[checker.StreamLost] > 0; lost != (away > wire.StreamAbsenceMax) || counts.Missed > 0 {
 				t.Errorf("after an absence of %v: %+v", away, counts)
 			}
 		}

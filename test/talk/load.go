@@ -107,6 +107,8 @@ type Counts struct {
 	Taken    uint64         `json:"taken"`
 	Received uint64         `json:"received"`
 	Closed   map[string]int `json:"closed"` // streams, by the reason
+	// Missed counts the messages that were committed for clients which have read to the end, and have not got them.
+	Missed uint64 `json:"missed"`
 }
 
 // Result is what Settle has found.
@@ -139,7 +141,7 @@ func (l *Load) Settle(ctx context.Context, c *baton.Client, a *admin.Client) (Re
 	return r, errors.Join(errs...)
 }
 
-// awaitNoStream waits until a session has no record, list or task of a stream.
+// awaitNoStream waits until a session has no record, list or task of a stream, other than of parked streams.
 func awaitNoStream(ctx context.Context, a *admin.Client, id string) error {
 	var last error
 	for pause := 100 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
@@ -161,6 +163,7 @@ func awaitNoStream(ctx context.Context, a *admin.Client, id string) error {
 
 func findRemains(c *admin.SessionContents) error {
 	lists := slices.DeleteFunc(c.Collections, func(l admin.CollectionInfo) bool { return !wire.IsStreamList(l.Name) })
+	c.Streams = slices.DeleteFunc(c.Streams, func(s admin.StreamInfo) bool { return s.Parked })
 	if len(c.Streams)+len(lists)+len(c.Tasks)+len(c.Failures) == 0 {
 		return nil
 	}
@@ -212,6 +215,9 @@ func (l *Load) check(id string, accounts map[string]account, counts *Counts) (f 
 		}
 		counts.Taken += a.Taken.Max()
 		counts.Received += h.Client.Received.Max()
+		if h.Client.End != "" {
+			counts.Missed += a.Sent - min(a.Sent, h.Client.Received.Max())
+		}
 		if a.Closes > 0 {
 			counts.Closed[a.Reason]++
 		}

@@ -25,7 +25,7 @@ func (tx *Tx) addOutputs(task *wire.TimerID, pushes [][]byte) error {
 
 // dropEndedOutputs deletes the stored outputs and the journal of each task that this transaction removes, because the
 // task was cancelled or its result was handled. It runs after the handler has returned, so that the handler can still read the
-// outputs. It also deletes the list of a stream whose failed work an operator has resolved.
+// outputs.
 func (tx *Tx) dropEndedOutputs() {
 	drop := func(id *wire.TimerID) {
 		if !id.IsTask() {
@@ -40,9 +40,6 @@ func (tx *Tx) dropEndedOutputs() {
 	for _, c := range tx.timers {
 		if c.GetCancel() {
 			drop(c.GetId())
-		}
-		if c.GetCancel() && c.GetId().IsStream() {
-			tx.over.drafts.remove(tx.over.base, wire.StreamList(c.GetId().GetKey()))
 		}
 	}
 }

@@ -183,6 +183,29 @@ func (tx *Tx) ReleaseStream(id string, end *wire.StreamEnd) {
 	}
 }
 
+// ParkStream keeps a stream whose close hook has run for wire.StreamRetention.
+func (tx *Tx) ParkStream(id string) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if t := tx.findStream(id); t != nil {
+		change := tx.editStream(t)
+		change.DueUs = 0
+		change.AfterUs = microseconds(wire.StreamRetention)
+		change.State.Stream.Parked = true
+		change.State.Stream.ParkedBytes = tx.streamList(id).GetBytes()
+	}
+}
+
+// IsOfClosedStream reports whether a collection is the list of a stream that has closed. v must be the view of a query.
+func (v *View) IsOfClosedStream(l *wire.Collection) bool {
+	for t := range v.state.Timers() {
+		if t.GetState().GetStream().GetEnd() != nil && wire.StreamList(t.GetId().GetKey()) == l.GetName() {
+			return true
+		}
+	}
+	return false
+}
+
 // AfterCloseHook returns the change of a stream's timer that goes with the Write of its close hook. It returns nil if
 // the timer is to be removed, because the stream's client is released.
 func AfterCloseHook(t *wire.Timer) *wire.TimerChange {

@@ -131,9 +131,12 @@ func (tx *Tx) allTimers() []*wire.Timer {
 }
 
 // DropFailedWork removes the record of failed work that a timer has kept for an operator to retry or discard. It
-// cancels the timer too, unless the timer is a recurring alarm. The bytes of a cancelled timer no longer count towards
-// the limit of the state's size.
+// cancels the timer too, unless the timer is a recurring alarm, or a stream whose client may still read. The bytes of a
+// cancelled timer no longer count towards the limit of the state's size.
 func (tx *Tx) DropFailedWork(t *wire.Timer) error {
+	if stream := t.GetState().GetStream(); stream != nil && !stream.GetReleased() {
+		return tx.ChangeTimer(AfterCloseHook(t))
+	}
 	change := &wire.TimerChange{Id: t.GetId(), Cancel: true}
 	if state := CloneState(t); state.GetEveryUs() != 0 {
 		state.Kept = nil

@@ -16,7 +16,7 @@ func (s *stream) isCongested() bool { return s.list.GetBytes() > wire.StreamBack
 // needsTrim reports whether the acknowledged pieces are to be deleted now. Their size is estimated from the list's
 // average. The estimate may be far too low, so a congested list is trimmed in any case.
 func (s *stream) needsTrim() bool {
-	if s.list.GetCount() == 0 || s.received < s.list.First() {
+	if s.list.GetCount() == 0 || s.record.GetParked() || s.received < s.list.First() {
 		return false
 	}
 	count := s.received - s.list.First() + 1
@@ -40,7 +40,7 @@ func (t *Table) releaseSlowReaders() {
 		}
 		total += s.backlog()
 	}
-	if total > wire.SessionBacklogMax {
+	if total > wire.SessionBacklogMax && !t.ReleaseAbandoned() {
 		t.Shed()
 	}
 }

@@ -48,6 +48,7 @@ func (t *Table) Receive(from Conn, tab wire.Tab, in *wire.StreamInput) error {
 	if s.follower == nil || s.follower.conn != from {
 		t.unfollow(s)
 		s.follower = &follower{conn: from}
+		s.isAbandoned = false
 	}
 	t.acknowledge(s, in.GetReceived())
 	s.follower.isPaused = in.GetPaused()
@@ -99,6 +100,7 @@ func (t *Table) Disconnect(conn Conn, now time.Duration) {
 		if s.follower != nil && s.follower.conn == conn {
 			t.unfollow(s)
 			s.absentSince = now
+			s.isAbandoned = s.record.GetParked()
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Step is a Write that a stream needs. Exactly one of Release, Close, TrimTo and Message is set.
+// Step is a Write that a stream needs. Exactly one of Release, Close, Park, TrimTo and Message is set.
 type Step struct {
 	Timer *wire.TimerID // has the stream's name, and its id as the key
 
@@ -16,6 +16,8 @@ type Step struct {
 	Release *wire.StreamEnd
 	// Close closes the stream. Its client still gets all messages.
 	Close *wire.StreamEnd
+	// Park keeps the closed stream for its absent client.
+	Park bool
 	// TrimTo deletes the pieces up to this number.
 	TrimTo uint64
 
@@ -43,6 +45,10 @@ func (s *stream) upkeep() (Step, bool) {
 		step.Close = s.close
 	case s.needsTrim():
 		step.TrimTo = s.received
+	case s.isAbandoned && s.record.GetEnd() == nil:
+		step.Close = endAbsent
+	case s.isAbandoned && s.record.GetHookRan() && !s.record.GetParked():
+		step.Park = true
 	default:
 		return Step{}, false
 	}

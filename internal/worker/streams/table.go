@@ -56,6 +56,7 @@ type stream struct {
 
 	follower    *follower     // nil while no connection follows the stream
 	absentSince time.Duration // since when follower is nil
+	isAbandoned bool          // follower has been nil for wire.StreamAbsenceMax, or is nil and the stream is parked
 	received    uint64        // the last piece that the client has acknowledged
 	// release, if set, means that the stream is to be released, and is its end if it is still open.
 	release *wire.StreamEnd
@@ -119,6 +120,7 @@ func (t *Table) Update(c Committed, now time.Duration) {
 		}
 		s.change, s.timer, s.record = c.Change, timer, record
 		s.list = findList(c.Collections, s.listName)
+		s.isAbandoned = s.isAbandoned || s.follower == nil && record.GetParked()
 		s.dropTakenMessages()
 		if record.Life() != c.Life {
 			s.releaseAs(endRestored)
@@ -179,34 +181,3 @@ func send(to Conn, out *wire.StreamOutput) {
 // releaseAs schedules the Write that deletes the stream's messages, and that closes it with the given end if it is still
 // open. If such a Write is scheduled already, its end stays.
 func (s *stream) releaseAs(end *wire.StreamEnd) { s.release = cmp.Or(s.release, end) }
-
-// Expire marks the streams for release whose clients have been absent for wire.StreamAbsenceMax. It returns the time
-// until the next one will have been, or 0 if no client is absent. If the log is delayed, clients cannot attach, so
-// their time begins again.
-func (t *Table) Expire(now time.Duration, isLogDelayed bool) (next time.Duration) {
-	for _, s := range t.streams {
-		if s.follower != nil || s.release != nil {
-			continue
-		}
-		if isLogDelayed {
-			s.absentSince = now
-		}
-		if left := s.absentSince + wire.StreamAbsenceMax - now; left > 0 {
-			next = min(left, cmp.Or(next, left))
-		} else {
-			s.releaseAs(endAbsent)
-		}
-	}
-	return next
-}
-
-// Absent returns the ids of the streams whose tabs are not connected, the longest absent first.
-func (t *Table) Absent(isConnected func(tab string) bool) (ids []string) {
-	for _, s := range t.streams {
-		if s.follower == nil && !isConnected(s.record.GetTab()) {
-			ids = append(ids, s.id)
-		}
-	}
-	slices.SortStableFunc(ids, func(a, b string) int { return cmp.Compare(t.byID[a].absentSince, t.byID[b].absentSince) })
-	return ids
-}

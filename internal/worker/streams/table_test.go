@@ -182,10 +182,14 @@ func TestLargestBacklogClosesAtTheSessionsLimit(t *testing.T) {
 func TestAbsenceDoesNotCountWhileTheLogIsDelayed(t *testing.T) {
 	s := &session{}
 	s.set("a", &wire.StreamRecord{}, 1, 0)
-	if left := s.table.Expire(time.Hour, true); left != wire.StreamAbsenceMax {
+	if left := s.table.Expire(time.Hour, 0, true); left != wire.StreamAbsenceMax {
 		t.Errorf("%v are left", left)
 	}
 	wantSteps(t, s)
-	s.table.Expire(time.Hour+wire.StreamAbsenceMax, false)
+	s.table.Expire(time.Hour+wire.StreamAbsenceMax, 0, false)
+	wantSteps(t, s, "a closes with stream_lost")
+	s.set("a", &wire.StreamRecord{End: endAbsent}, 1, 0) // and the close hook keeps failing
+	wantSteps(t, s)
+	s.table.Expire(time.Hour+wire.StreamAbsenceMax+wire.StreamRetention, 0, false)
 	wantSteps(t, s, "a lost")
 }

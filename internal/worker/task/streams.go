@@ -62,8 +62,8 @@ func isHex(text string) bool {
 	return !slices.ContainsFunc([]byte(text), func(c byte) bool { return (c < '0' || c > '9') && (c < 'a' || c > 'f') })
 }
 
-// awaitReader returns when a stream's backlog has fallen to wire.StreamBacklogHigh. It polls with queries, because a
-// report that waited at the owner would block this node's other calls of the session.
+// awaitReader returns when a stream's backlog has fallen to wire.StreamBacklogHigh, or the stream has closed. It polls
+// with queries, because a report that waited at the owner would block this node's other calls of the session.
 func (a *Attempt) awaitReader(id string) error {
 	isCongested := func(l *wire.Collection) bool {
 		return l.GetName() == wire.StreamList(id) && l.GetBytes() > wire.StreamBacklogHigh

@@ -58,7 +58,10 @@ test('a followed query runs again after a deploy', async () => {
 test('a followed query recovers when a deploy brings it back', async () => {
   const cluster = testCluster({ table })
   const look = await (await cluster.open('table:1').login('ada')).follow('look')
-  for (const [calls, code] of [[{}, 'unknown_method'], [{ look() {} }, 'not_read_only']]) {
+  for (const [calls, code] of [
+    [{}, 'unknown_method'],
+    [{ look() {} }, 'not_read_only'],
+  ]) {
     await cluster.deploy({ table: defineSession({ ...definition, calls, queries: {} }) })
     await cluster.advance(20_000)
     assert.deepEqual([look.error.code, look.ended], [code, false])
