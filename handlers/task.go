@@ -98,7 +98,7 @@ func TaskAttempts(n int) TaskOption {
 	return TaskOption{func(d *taskDefinition) { d.policy.Attempts = uint32(n) }}
 }
 
-// TaskTimeout bounds each attempt: 1 ms to 24 hours, by default 10 minutes.
+// TaskTimeout bounds the time without a new checkpoint or step: 1 ms to 24 hours, by default 10 minutes.
 func TaskTimeout(timeout time.Duration) TaskOption {
 	mustBeInRange("TaskTimeout", timeout, time.Millisecond, 24*time.Hour)
 	return TaskOption{func(d *taskDefinition) { d.policy.Timeout = timeout }}
@@ -248,6 +248,10 @@ func (t *TaskCtx) Query(ctx context.Context, method string, payload []byte, _ ..
 // values that were emitted before. A later attempt tells clients to discard only the values after
 // the checkpoint. A checkpoint counts towards the session's state; if it does not fit, Checkpoint
 // fails with STATE_TOO_LARGE and the attempt may continue.
+//
+// A checkpoint that differs from the last one restarts [TaskTimeout] and the count for [TaskAttempts]. That moves the
+// deadline of t, so set a total limit with [time.AfterFunc] and [context.WithCancel]: [context.WithTimeout] ignores a
+// timeout beyond its parent's present deadline.
 func (t *TaskCtx) Checkpoint(v any) error {
 	value, err := codec.EncodeStoredAny(baton.JSON, v, "checkpoint", t.attempt.Name)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/sashabaranov/go-openai"
 
@@ -111,8 +112,15 @@ func (m model) writeAnswer(t *handlers.TaskCtx, _ none) (answer message, err err
 	if _, err := t.Resume(&answer.Content); err != nil {
 		return answer, err
 	}
+	// Checkpoints restart the limits of a task. A person waits for this one, so it has total limits too.
+	if t.Attempt() > 5 {
+		return answer, handlers.Permanent(errors.New("the model keeps failing"))
+	}
+	ctx, cancel := context.WithCancel(t)
+	defer cancel()
+	defer time.AfterFunc(10*time.Minute, cancel).Stop()
 	tokens := 0
-	answer.ToolCalls, err = m(t, history, answer.Content, func(token string) error {
+	answer.ToolCalls, err = m(ctx, history, answer.Content, func(token string) error {
 		answer.Content += token
 		if err := t.Emit(token); err != nil {
 			return err

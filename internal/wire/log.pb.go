@@ -4853,6 +4853,7 @@ type HookOrigin struct {
 	Upgrade       bool                   `protobuf:"varint,1,opt,name=upgrade,proto3" json:"upgrade,omitempty"`                         // the Write raises the session's state version to its owner's
 	Create        bool                   `protobuf:"varint,2,opt,name=create,proto3" json:"create,omitempty"`                           // the Write clears SessionRow.is_new
 	ShortenTtl    bool                   `protobuf:"varint,3,opt,name=shorten_ttl,json=shortenTtl,proto3" json:"shorten_ttl,omitempty"` // see Write.ttl_us
+	Upkeep        bool                   `protobuf:"varint,220,opt,name=upkeep,proto3" json:"upkeep,omitempty"`                         // no code of the application has run, so the Write does not restart the TTL
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4899,6 +4900,13 @@ func (x *HookOrigin) GetCreate() bool {
 func (x *HookOrigin) GetShortenTtl() bool {
 	if x != nil {
 		return x.ShortenTtl
+	}
+	return false
+}
+
+func (x *HookOrigin) GetUpkeep() bool {
+	if x != nil {
+		return x.Upkeep
 	}
 	return false
 }
@@ -5755,10 +5763,13 @@ type StreamRecord struct {
 	InputEnded bool   `protobuf:"varint,6,opt,name=input_ended,json=inputEnded,proto3" json:"input_ended,omitempty"` // the client has ended its messages
 	Continued  uint64 `protobuf:"varint,7,opt,name=continued,proto3" json:"continued,omitempty"`                     // the pieces in the list, also the trimmed ones, that do not end a message
 	// The remaining fields are set when the stream closes, or later. The timer is removed when both flags are set.
-	End           *StreamEnd `protobuf:"bytes,8,opt,name=end,proto3" json:"end,omitempty"`
-	Sent          uint64     `protobuf:"varint,9,opt,name=sent,proto3" json:"sent,omitempty"`                       // the number of messages for the client
-	Released      bool       `protobuf:"varint,10,opt,name=released,proto3" json:"released,omitempty"`              // the client needs nothing more, and the list is deleted
-	HookRan       bool       `protobuf:"varint,11,opt,name=hook_ran,json=hookRan,proto3" json:"hook_ran,omitempty"` // the close hook has taken effect
+	End      *StreamEnd `protobuf:"bytes,8,opt,name=end,proto3" json:"end,omitempty"`
+	Sent     uint64     `protobuf:"varint,9,opt,name=sent,proto3" json:"sent,omitempty"`                       // the number of messages for the client
+	Released bool       `protobuf:"varint,10,opt,name=released,proto3" json:"released,omitempty"`              // the client needs nothing more, and the list is deleted
+	HookRan  bool       `protobuf:"varint,11,opt,name=hook_ran,json=hookRan,proto3" json:"hook_ran,omitempty"` // the close hook has taken effect
+	// A parked stream has closed, its close hook has run, and it only waits for an absent client until its timer is due.
+	Parked        bool   `protobuf:"varint,220,opt,name=parked,proto3" json:"parked,omitempty"`
+	ParkedBytes   uint64 `protobuf:"varint,221,opt,name=parked_bytes,json=parkedBytes,proto3" json:"parked_bytes,omitempty"` // the size of its list, which no longer changes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5865,11 +5876,25 @@ func (x *StreamRecord) GetHookRan() bool {
 	return false
 }
 
+func (x *StreamRecord) GetParked() bool {
+	if x != nil {
+		return x.Parked
+	}
+	return false
+}
+
+func (x *StreamRecord) GetParkedBytes() uint64 {
+	if x != nil {
+		return x.ParkedBytes
+	}
+	return 0
+}
+
 // TaskLosses describes the attempts of a task whose app was lost; see internal/worker/app/losses.go.
 type TaskLosses struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	Excused       uint32                 `protobuf:"varint,2,opt,name=excused,proto3" json:"excused,omitempty"`          // those of count, and the broken links, that do not count against the task's attempts
+	Excused       uint32                 `protobuf:"varint,2,opt,name=excused,proto3" json:"excused,omitempty"`          // the attempts that do not count: some of count, broken links, and those before a new checkpoint
 	RanUs         uint64                 `protobuf:"varint,3,opt,name=ran_us,json=ranUs,proto3" json:"ran_us,omitempty"` // how long the last of them had run
 	Alike         uint32                 `protobuf:"varint,4,opt,name=alike,proto3" json:"alike,omitempty"`              // how many in a row have run for as long as the one before
 	unknownFields protoimpl.UnknownFields
@@ -6199,7 +6224,7 @@ type StepReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcomes      []*Change              `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`               // items for the journal
 	Advances      bool                   `protobuf:"varint,2,opt,name=advances,proto3" json:"advances,omitempty"`              // the task has passed its last step or group, and the next has attempts of its own
-	LimitUs       uint64                 `protobuf:"varint,3,opt,name=limit_us,json=limitUs,proto3" json:"limit_us,omitempty"` // with advances, if the attempt goes on: when it now times out
+	LimitUs       uint64                 `protobuf:"varint,3,opt,name=limit_us,json=limitUs,proto3" json:"limit_us,omitempty"` // with advances or a new checkpoint, if the attempt goes on: when it now times out
 	Wait          string                 `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`                       // the key of a wait that begins; retry_us is its timeout
 	Hold          *FailedWork            `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`                       // why the task is held
 	unknownFields protoimpl.UnknownFields
@@ -18077,13 +18102,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bDelivery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\afailure\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\afailure\x12!\n" +
-	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"_\n" +
+	"\ffailure_text\x18\x03 \x01(\tR\vfailureText\"x\n" +
 	"\n" +
 	"HookOrigin\x12\x18\n" +
 	"\aupgrade\x18\x01 \x01(\bR\aupgrade\x12\x16\n" +
 	"\x06create\x18\x02 \x01(\bR\x06create\x12\x1f\n" +
 	"\vshorten_ttl\x18\x03 \x01(\bR\n" +
-	"shortenTtl\"\xb5\x03\n" +
+	"shortenTtl\x12\x17\n" +
+	"\x06upkeep\x18\xdc\x01 \x01(\bR\x06upkeep\"\xb5\x03\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -18164,7 +18190,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
 	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x18\n" +
 	"\awaiting\x18\x11 \x01(\tR\awaiting\x12#\n" +
-	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\"\xc5\x02\n" +
+	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\"\x82\x03\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1f\n" +
@@ -18179,7 +18205,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04sent\x18\t \x01(\x04R\x04sent\x12\x1a\n" +
 	"\breleased\x18\n" +
 	" \x01(\bR\breleased\x12\x19\n" +
-	"\bhook_ran\x18\v \x01(\bR\ahookRan\"i\n" +
+	"\bhook_ran\x18\v \x01(\bR\ahookRan\x12\x17\n" +
+	"\x06parked\x18\xdc\x01 \x01(\bR\x06parked\x12\"\n" +
+	"\fparked_bytes\x18\xdd\x01 \x01(\x04R\vparkedBytes\"i\n" +
 	"\n" +
 	"TaskLosses\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x18\n" +

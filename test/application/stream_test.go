@@ -61,6 +61,7 @@ func noteEnd(tx *handlers.Tx, s *talkServer, end handlers.StreamEnd) error {
 type speaker struct {
 	pause    time.Duration // before each number
 	padding  int           // bytes after each number
+	stallsAt int           // if not 0, the number that never comes
 	options  []handlers.TaskOption
 	attempts atomic.Int32
 	queued   atomic.Int32 // calls of Send that have returned nil
@@ -90,6 +91,9 @@ func (sp *speaker) speak(t *handlers.TaskCtx, in speech) (none, error) {
 	next := 0
 	_, err := t.Resume(&next)
 	for ; next < in.Count && err == nil; next++ {
+		if next > 0 && next == sp.stallsAt {
+			<-t.Done()
+		}
 		select {
 		case <-time.After(sp.pause):
 		case <-t.Done():
@@ -199,6 +203,22 @@ func TestStreamOfATaskGoesOnAtItsCheckpoint(t *testing.T) {
 		wantEOF(t, st)
 		a.wantJournal("s", "done: heard 0, sent 150")
 		if n := sp.attempts.Load(); n != 2 {
+			t.Errorf("%d attempts", n)
+		}
+	})
+}
+
+func TestStreamOfAHealthyTaskOutlastsItsTimeoutAndItsAttempts(t *testing.T) {
+	sp := &speaker{pause: time.Second, options: []handlers.TaskOption{handlers.TaskTimeout(3 * time.Second), handlers.TaskAttempts(2)}}
+	run(t, sp.register, func(t *testing.T, a *app) {
+		st := openTalk(t, a.open("s"), 100)
+		for i := range 4 {
+			recvNumbers(t, st, 20*i, 20*(i+1))
+			a.CrashOwner("s")
+		}
+		recvNumbers(t, st, 80, 100)
+		wantEOF(t, st)
+		if n := sp.attempts.Load(); n != 5 {
 			t.Errorf("%d attempts", n)
 		}
 	})
@@ -341,8 +361,9 @@ func TestStreamWhoseOpeningWasGivenUpIsClosed(t *testing.T) {
 // TestCutStreamDoesNotEndCleanly: the task returns nil when its time is up.
 func TestCutStreamDoesNotEndCleanly(t *testing.T) {
 	sp := &speaker{
-		pause:   20 * time.Millisecond,
-		options: []handlers.TaskOption{handlers.TaskTimeout(time.Second), handlers.TaskAttempts(2)},
+		pause:    20 * time.Millisecond,
+		stallsAt: 100,
+		options:  []handlers.TaskOption{handlers.TaskTimeout(time.Second), handlers.TaskAttempts(2)},
 	}
 	run(t, sp.register, func(t *testing.T, a *app) {
 		got, err := recvEnd(t, openTalk(t, a.open("s"), 150), 0)

@@ -114,6 +114,41 @@ func TestTaskResumesFromItsCheckpoint(t *testing.T) {
 	})
 }
 
+func TestOnlyANewCheckpointRestartsTheLimitsOfATask(t *testing.T) {
+	for name, want := range map[string]struct {
+		eachSecond func(t *handlers.TaskCtx, i int) error
+		attempts   int
+		journal    string
+	}{
+		"progress":        {func(t *handlers.TaskCtx, i int) error { return t.Checkpoint([]int{t.Attempt(), i}) }, 9, " ok"},
+		"starts over":     {func(t *handlers.TaskCtx, i int) error { return t.Checkpoint(i) }, 3, " handler_error"},
+		"same checkpoint": {func(t *handlers.TaskCtx, _ int) error { return t.Checkpoint(1) }, 3, " task_lost"},
+		"output":          {func(t *handlers.TaskCtx, i int) error { return t.Emit(i) }, 3, " task_lost"},
+	} {
+		work := func(t *handlers.TaskCtx, seconds int) (_ string, err error) {
+			for i := 0; i < seconds && err == nil; i++ {
+				time.Sleep(time.Second)
+				err = want.eachSecond(t, i)
+			}
+			if err == nil && t.Attempt() < 9 {
+				err = errors.New("the source has failed")
+			}
+			return "", err
+		}
+		t.Run(name, func(t *testing.T) {
+			var c counter
+			run(t, c.register(work, handlers.TaskTimeout(2500*time.Millisecond), handlers.TaskAttempts(3)), func(t *testing.T, a *app) {
+				a.do(a.open("s"), c.start(10))
+				a.AwaitTasks("s")
+				a.wantJournal("s", want.journal)
+				if len(c.keys) != want.attempts {
+					t.Errorf("%d attempts, want %d", len(c.keys), want.attempts)
+				}
+			})
+		})
+	}
+}
+
 // The owner notices the loss of a runner that is another node, in a session without clients.
 func TestTaskWhoseRunnerIsLostAfterAMove(t *testing.T) {
 	var c counter

@@ -33,9 +33,9 @@ var streamMutants = []Mutant{
 		Edits: []Edit{
 			{
 				"internal/worker/task/streams.go",
-				"\treply, err := r.send(report)\n",
+				"\treply, err := r.steps.sendReport(report)\n",
 				"\treply, err := r.send(&wire.TaskReport{StreamSends: report.StreamSends})\n" +
-					"\tif err == nil {\n\t\treport.StreamSends = nil\n\t\t_, err = r.send(report)\n\t}\n",
+					"\tif err == nil {\n\t\treport.StreamSends = nil\n\t\t_, err = r.steps.sendReport(report)\n\t}\n",
 			},
 		},
 	},

@@ -155,7 +155,7 @@ func (tx *Tx) applySteps(report *wire.TaskReport, t *wire.Timer, next *wire.Time
 			next.State.Attempts = 1
 		}
 	}
-	if steps.GetAdvances() && steps.GetLimitUs() != 0 {
+	if (steps.GetAdvances() || report.GetHasCheckpoint()) && steps.GetLimitUs() != 0 {
 		next.DueUs = 0
 		next.AfterUs = steps.GetLimitUs()
 	}

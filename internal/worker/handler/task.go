@@ -171,6 +171,7 @@ func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) (*wire.TaskReceipt, error
 		state.Result, state.Checkpoint, state.CheckpointOutputs = report.GetResult(), nil, 0
 	case report.GetHasCheckpoint():
 		state.Checkpoint, state.CheckpointOutputs = report.GetCheckpoint(), report.GetCheckpointOutputs()
+		state.Losses = cmp.Or(report.GetLosses(), state.GetLosses())
 		next.DueUs, next.Attempt = t.GetDueUs(), t.GetAttempt()
 	case report.GetSteps() != nil, t.IsHeld():
 		next.DueUs, next.Attempt = t.GetDueUs(), t.GetAttempt()

@@ -167,6 +167,7 @@ type reporter struct {
 	cancel context.CancelCauseFunc
 	cfg    *Config
 	info   handler.TaskAttempt
+	steps  *Steps
 	wake   chan struct{} // signals that queue is not empty
 
 	// sending is a semaphore that is held while a report is being sent. It is not a mutex because of the simulation,
@@ -268,7 +269,7 @@ func (r *reporter) sendAfterOutputs(report *wire.TaskReport) (receipt []byte, _ 
 		return nil, err
 	}
 	report.CheckpointOutputs = outputs
-	return r.send(report)
+	return r.steps.sendReport(report)
 }
 
 // sendResult sends the attempt's last report, after the queued outputs. It adds the outcome to the report: failure if

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// timeLimit is the context of an attempt. It is like that of context.WithTimeoutCause, but each step renews the
-// deadline.
+// timeLimit is the context of an attempt. It is like that of context.WithTimeoutCause, but each step and each new
+// checkpoint renews the deadline.
 type timeLimit struct {
 	context.Context
 	cancel context.CancelCauseFunc

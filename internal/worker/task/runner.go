@@ -231,10 +231,14 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	a.Steps = newSteps(info, a.reporter, limit, r.isDraining.Load)
 	watch, stopWatch := context.WithCancel(ctx)
 	go r.watchAttempt(watch, cancel, info)
+	a.reporter.steps = a.Steps
 	go a.reporter.sendOutputs()
 
 	endRun := r.beginRun(a)
 	result, err := r.callFunction(a, def)
+	if err != nil {
+		_ = a.reporter.flushOutputs() // a queued checkpoint may allow a retry; sendResult handles a failure
+	}
 	report, err := a.Steps.planEnd(err)
 	if report.GetSteps().GetWait() != "" {
 		result = nil

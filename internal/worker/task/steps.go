@@ -45,6 +45,7 @@ type Steps struct {
 
 	mu       sync.Mutex
 	info     handler.TaskAttempt // Number, Losses and Checkpoint are those of the present step
+	progress *progress           // nil until the present step has saved a new checkpoint
 	replay   *replay
 	examples examples
 	// running has the keys of the last request that have no outcome yet. The value is true for a step that has failed,
@@ -383,6 +384,7 @@ func (s *Steps) finishStep(key string, err error) error {
 		s.info.Losses = nil
 		s.info.Checkpoint = nil
 		s.reporter.setAttemptNumber(1)
+		s.progress = nil
 		s.limit.renew()
 	}
 	return cmp.Or(s.over, s.endIfAllFailed())

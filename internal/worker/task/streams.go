@@ -139,7 +139,7 @@ func (r *reporter) sendStreamReport(report *wire.TaskReport) error {
 		return err
 	}
 	receipt := &wire.TaskReceipt{}
-	reply, err := r.send(report)
+	reply, err := r.steps.sendReport(report)
 	if err == nil {
 		err = proto.Unmarshal(reply, receipt)
 	}

@@ -69,7 +69,7 @@ async def stop(tx) -> bool:
 @room.task(attempts=2)
 async def count(t):
     await t.emit(t.resume)
-    await t.checkpoint(t.attempt)
+    await t.checkpoint(1)
     await t.emit("unsaved")
     if t.attempt == 1:
         await asyncio.Future()
@@ -218,3 +218,27 @@ async def test_a_listing_follows_expel_in_the_order_of_the_calls():
     assert await cluster.list("doc", tag="user:eve") == []
     await session.call(hide)
     assert await cluster.list("doc", tag="user:ada") == []
+
+
+async def test_new_checkpoint_restarts_the_count_of_attempts():
+    feed = baton.SessionType("feed", ttl=3600)
+    resumes = []
+
+    @feed.task
+    async def read(t):
+        resumes.append(t.resume)
+        await t.checkpoint(min(t.attempt, 8))
+        raise ConnectionError
+
+    @feed.done(read)
+    async def ended(tx, outcome):
+        pass
+
+    @feed.call
+    async def start(tx):
+        tx.start_task(read)
+
+    session = TestSession(feed)
+    await session.call(start)
+    await session.run_tasks()
+    assert resumes == [None, *range(1, 8), 8, 8, 8, 8]

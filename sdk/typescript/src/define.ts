@@ -39,7 +39,7 @@ export interface TaskOptions<Result, Done = Tx<any>> {
    * runs again if its app crashes or disconnects.
    */
   attempts?: number
-  /** The time limit of one attempt, or of one attempt of a step. The default is ten minutes. */
+  /** How long an attempt may run without a new checkpoint or step. The default is ten minutes. */
   timeoutMs?: number
   /**
    * The delay before the first retry of a failed task or step. Later retries wait longer. The default is one second.

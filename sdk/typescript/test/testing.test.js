@@ -120,6 +120,25 @@ test('a task is retried from its checkpoint, and can be cancelled', async () => 
   )
 })
 
+test('a new checkpoint restarts the count of attempts', async () => {
+  async function work(t) {
+    if (t.resume === 8) return 'complete'
+    await t.checkpoint((t.resume ?? 0) + 1)
+    throw new Error('try again')
+  }
+  const session = testSession(
+    defineSession({
+      ttlSeconds: 3600,
+      state: { result: '' },
+      calls: { start: tx => tx.startTask('work') },
+      tasks: { work: task(work, { done: (tx, { result }) => void (tx.state.result = result) }) },
+    }),
+  )
+  await session.call('start')
+  await session.runTasks()
+  assert.equal(session.state.result, 'complete')
+})
+
 test('input is validated, also by an asynchronous schema', async () => {
   const echo = (_, input) => input
   const session = testSession(
