@@ -55,6 +55,7 @@ const (
 	CodeTaskSuperseded = Code(wire.Code_TASK_SUPERSEDED)
 	CodeTaskLost       = Code(wire.Code_TASK_LOST)
 	CodeTaskHeld       = Code(wire.Code_TASK_HELD)
+	CodeOtherWait      = Code(wire.Code_OTHER_WAIT)
 	CodeStepMisuse     = Code(wire.Code_STEP_MISUSE)
 	CodeWaitEnded      = Code(wire.Code_WAIT_ENDED)
 

@@ -12,7 +12,7 @@ import (
 const certWarning = 30 * 24 * time.Hour
 
 // Advice returns warnings that need an operator's action even if the cluster is healthy:
-// missing quotas, full budgets and disks, unreadable sessions, a pending jump of log time, drained nodes, damaged files, expiring certificates and wrong clocks.
+// failed work, missing quotas, full budgets and disks, unreadable sessions, a pending jump of log time, drained nodes, damaged files, expiring certificates and wrong clocks.
 func (st *Status) Advice() (out []string) {
 	takes := "no sessions"
 	if !slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return n.State == "active" }) {
@@ -23,6 +23,9 @@ func (st *Status) Advice() (out []string) {
 			out,
 			fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n),
 		)
+	}
+	if st.FailedWork > 0 {
+		out = append(out, fmt.Sprintf("failed work, held tasks included: %d; see baton session list --failures", st.FailedWork))
 	}
 	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
 		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")

@@ -55,7 +55,7 @@ type AlarmInfo struct {
 const (
 	TaskWaiting = "waiting" // for its first or next attempt, or in the wait TaskInfo.WaitsFor
 	TaskRunning = "running"
-	TaskHeld    = "held"  // its code does not fit its finished steps; see FailureInfo
+	TaskHeld    = "held"  // it cannot go on at present; see FailureInfo
 	TaskEnded   = "ended" // its result handler has not committed yet
 	TaskKept    = "kept"  // its result handler has failed; see FailureInfo
 )
@@ -92,6 +92,8 @@ type TaskInfo struct {
 	// HoldReason says why the task is held. It is the message of the task's FailureInfo without the part that may quote
 	// values.
 	HoldReason string `json:"hold_reason,omitempty"`
+	// NeedsRetry is set if the held task runs again only when an operator retries it.
+	NeedsRetry bool `json:"needs_retry,omitempty"`
 	// Journal describes the map that has one item for each step and wait. It is nil if the task has none.
 	Journal *CollectionInfo `json:"journal,omitempty"`
 	// Steps has the last TaskStepsMax steps and waits, in order. A step is not recorded while its first attempt runs.
@@ -119,6 +121,7 @@ type StepInfo struct {
 	Number  uint64 `json:"number"` // from 1, in the order in which the task's steps and waits were first recorded
 	Kind    string `json:"kind"`   // KindStep or KindWait
 	Name    string `json:"name"`
-	Outcome string `json:"outcome"`        // StepDone, StepFailed, StepResolved, StepTimedOut or StepPending
-	Code    string `json:"code,omitempty"` // of a failed step's error: Baton's or the application's
+	Outcome string `json:"outcome"`           // StepDone, StepFailed, StepResolved, StepTimedOut or StepPending
+	Code    string `json:"code,omitempty"`    // of the last error of a failed or pending step: Baton's or the application's
+	Message string `json:"message,omitempty"` // of that error
 }

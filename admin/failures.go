@@ -10,13 +10,13 @@ const (
 	FailureOfAlarm    = "alarm"
 	FailureOfResult   = "result"  // of a task
 	FailureOfMessage  = "message" // that has returned to the session
-	FailureOfHeldTask = "held"    // a task whose code does not fit its finished steps
+	FailureOfHeldTask = "held"    // a task that cannot go on at present
 )
 
 // FailureInfo describes one item of a session's failed work: work that neither its handler nor a hook of the application has
 // applied. The session keeps it until it is retried or discarded, and does not expire meanwhile.
 //
-// A task that is held is in the same list. It has not ended, and continues by itself once its code fits again.
+// A task that is held is in the same list. It has not ended, and continues by itself unless TaskInfo.NeedsRetry is set.
 type FailureInfo struct {
 	ID   string    `json:"id"`             // 16 hexadecimal digits
 	Kind string    `json:"kind"`           // FailureOfAlarm, FailureOfResult, FailureOfMessage or FailureOfHeldTask
@@ -45,7 +45,7 @@ const (
 	OutcomeApplied   = "applied" // the handler has succeeded
 	OutcomeHook      = "hook"    // the application's hook has taken the failure
 	OutcomeDiscarded = "discarded"
-	OutcomeScheduled = "scheduled" // the held task is tried now, and stays held unless its code fits
+	OutcomeScheduled = "scheduled" // the held task is tried now, and stays held unless it gets further
 	OutcomeEnded     = "ended"     // the held task has ended, and its result handler gets TASK_HELD
 	OutcomeGone      = "gone"      // another request, or a handler, has removed the failure meanwhile
 	OutcomeFailed    = "failed"    // see FailureOutcome.Error

@@ -46,7 +46,8 @@ type Status struct {
 	VotesMissing int `json:"votes_missing"`
 
 	Sessions   SessionTotal `json:"sessions"`
-	Keys       int          `json:"keys"` // of the Redis protocol
+	FailedWork int          `json:"failed_work"` // of all sessions; see FailureInfo
+	Keys       int          `json:"keys"`        // of the Redis protocol
 	ByteBudget ByteBudget   `json:"byte_budget"`
 	DiskBudget ByteBudget   `json:"disk_budget"`
 	// AdvisedQuota has the values that a new cluster would have for those quotas of each user that this cluster lacks. Its other

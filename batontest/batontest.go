@@ -106,7 +106,7 @@ func (c *Cluster) AwaitTasks(session string) {
 
 // isBusyTask reports whether a timer has a task that runs, or that will run again after a backoff.
 func isBusyTask(t *wire.Timer) bool {
-	return t.GetId().IsTask() && !t.KeepsFailure() && t.GetState().GetWaiting() == ""
+	return t.GetAttempt() != nil || t.GetId().IsTask() && !t.KeepsFailure() && t.GetState().GetWaiting() == ""
 }
 
 // Owner settles, and returns the name of the node that owns a session: n1, n2 or n3. It returns "" if

@@ -143,7 +143,7 @@ func TestWorkflowSurvivesACrashAtEachWrite(t *testing.T) {
 		return cmp.Or(f.step(t, "a"), commitPayment(t, "first"), handlers.Sleep(t, "nap", time.Minute),
 			handlers.All(t, f.groupStep("b"), f.groupStep("c")), commitPayment(t, "second"))
 	}
-	const writes = 10 // the attempt, five steps, two for the wait, the result and its handler
+	const writes = 11 // the attempt, the node's first step, five steps, two for the wait, the result and its handler
 	for n := range 2 * writes {
 		runWorkflow(t, code, func(t *testing.T, f *workflow) {
 			var seen atomic.Int64

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -175,6 +177,49 @@ func TestWaitingTasksCostNothing(t *testing.T) {
 		c.Settle()
 		if attempts.Load() != 1 {
 			t.Errorf("%d tasks have continued, want the one that was resolved", attempts.Load())
+		}
+	})
+}
+
+// The bound is in docs/reference/background-work.md.
+func TestWorkflowsThatWaitForAServiceCostLittle(t *testing.T) {
+	const minutes = 15
+	workflows := 10_000
+	if testing.Short() {
+		workflows = 300
+	}
+	var isUp atomic.Bool
+	returns := make(chan int64, workflows) // the second in which each workflow has reached the service
+	code := func(_ *workflow, t *handlers.TaskCtx) error {
+		_, err := handlers.Step(t, "charge", func(context.Context, string) (none, error) {
+			if !isUp.Load() {
+				return none{}, errors.New("down")
+			}
+			returns <- time.Now().Unix()
+			return none{}, nil
+		})
+		return err
+	}
+	runWorkflow(t, code, func(t *testing.T, f *workflow) {
+		for i := range workflows {
+			id, _, err := f.Backend().OpenSession(t.Context(), server.SessionOptions{ID: fmt.Sprint("s", i), TTL: time.Hour})
+			rig.Must(t, err)
+			_, err = f.Backend().Call(t.Context(), id, "start", []byte("{}"))
+			rig.Must(t, err)
+			f.Settle()
+		}
+		f.AdvanceWithPolls(9 * time.Minute) // the pauses grow
+		commands := len(strings.Fields(listCommands(f.Cluster, func() { f.AdvanceWithPolls(minutes * time.Minute) })))
+		isUp.Store(true)
+		f.Advance(5 * time.Minute)
+		bySecond := map[int64]int{}
+		for range len(returns) {
+			bySecond[<-returns]++
+		}
+		peak := slices.Max(slices.Collect(maps.Values(bySecond)))
+		t.Logf("%d workflows cost %d commands a minute, and at most %d return in one second", workflows, commands/minutes, peak)
+		if commands/minutes > workflows*8/10 || peak > workflows/20 || len(f.results) != workflows {
+			t.Errorf("want at most 0.8 commands for each, 5 %% in one second, and the end of all; %d have ended", len(f.results))
 		}
 	})
 }

@@ -18,7 +18,7 @@ func newSessionRetryCmd(con *console) *cobra.Command {
 		Short: "Run failed work again",
 		Long: "A session keeps an alarm, a task's result or a returned message that neither its handler nor a hook has applied.\n" +
 			"This runs the handler once more, and then the failure hook. If both fail, the failure stays kept.\n\n" +
-			"A held task is tried at once. The command does not wait for that, and the task stays held unless its code fits its steps.",
+			"A held task is tried at once. The command does not wait for that, and the task stays held unless it gets further.",
 		Example: "  baton session retry order:7\n  baton session retry --all --prefix order:",
 	}, (*admin.Client).RetryFailures)
 }

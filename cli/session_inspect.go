@@ -268,7 +268,7 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 		fmt.Fprintln(w, "`baton session retry` runs failed work again, and `baton session discard` deletes it")
 	}
 	if slices.ContainsFunc(c.Failures, func(f admin.FailureInfo) bool { return f.Kind == admin.FailureOfHeldTask }) {
-		fmt.Fprintln(w, "a held task continues when you deploy code that fits its steps: "+
+		fmt.Fprintln(w, "a held task keeps its steps: "+
 			"`baton session retry` tries it now, and `baton session discard` ends it")
 	}
 }

@@ -18,7 +18,7 @@ func printTask(w io.Writer, t admin.TaskInfo) {
 	for _, s := range t.Steps {
 		fmt.Fprintf(w, "  %d. %s %q, %s", s.Number, s.Kind, s.Name, strings.ReplaceAll(s.Outcome, "_", " "))
 		if s.Code != "" {
-			fmt.Fprintf(w, " with %s", quoteUnlessPrintable(s.Code))
+			fmt.Fprintf(w, " with %s: %q", quoteUnlessPrintable(s.Code), s.Message)
 		}
 		fmt.Fprintln(w)
 	}
@@ -26,6 +26,8 @@ func printTask(w io.Writer, t admin.TaskInfo) {
 
 func formatTaskState(t admin.TaskInfo) string {
 	switch {
+	case t.NeedsRetry:
+		return "held until you retry it, because " + quoteUnlessPrintable(t.HoldReason)
 	case t.State == admin.TaskHeld:
 		return "held because " + quoteUnlessPrintable(t.HoldReason)
 	case t.WaitsFor != "":

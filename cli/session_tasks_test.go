@@ -35,7 +35,7 @@ func (c *checkout) run(t *handlers.TaskCtx, _ string) (string, error) {
 		return "confidential receipt", nil
 	})
 	_, _ = handlers.Step(t, "coupon", func(context.Context, string) (string, error) {
-		return "", handlers.Permanent(baton.AppError("expired", "confidential coupon"))
+		return "", handlers.Permanent(baton.AppError("expired", "too old"))
 	})
 	if err := handlers.Sleep(t, "cool-off", time.Millisecond); err != nil {
 		return "", err
@@ -97,7 +97,7 @@ func TestOperateWorkflows(t *testing.T) {
 	s := startShop(t, code.mux())
 	const waiting = `task "checkout", key "7", waiting for "approval" until `
 	const held = `task "checkout", key "7", held because the code asks for the step "bill", but has not passed the step "charge"`
-	const steps = "\n  1. step \"charge\", done\n  2. step \"coupon\", failed with expired\n  3. wait \"cool-off\", timed out\n"
+	const steps = "\n  1. step \"charge\", done\n  2. step \"coupon\", failed with expired: \"too old\"\n  3. wait \"cool-off\", timed out\n"
 	for _, id := range []string{"waits", "held"} {
 		rig.Must(t, s.open(t.Context(), id, "checkout", nil))
 		s.await(t, "session show "+id, waiting)
@@ -119,6 +119,7 @@ func TestOperateWorkflows(t *testing.T) {
 			strings.Contains(text+s.expect(t, exitOK, "session show waits --json").stdout, "confidential") {
 			t.Errorf("a journal is listed as a collection, or with its values:\n%s", text)
 		}
+		s.expect(t, exitOK, "status", "failed work, held tasks included: 1")
 		failing := decodeLines[admin.SessionInfo](t, s.expect(t, exitOK, "session list --failures --json"))
 		if len(failing) != 1 || failing[0].ID != "held" {
 			t.Errorf("the sessions with failures are %+v", failing)

@@ -25,14 +25,16 @@ import (
 // a field that is not empty and that T does not declare, the task is held.
 //
 // run is called at least once. Pass the idempotency key, which is the same in all attempts of the step, to other
-// systems. The task's attempts, backoff and timeout apply to each step. If the last attempt fails, Step returns an error
-// with the same code and text, but not the same type. That error is recorded too, and ends the task if it is returned.
+// systems. The task's backoff and timeout apply to each step. A step is retried until it succeeds or has a final error:
+// a [Permanent] one, a [baton.AppError], or the last one that [TaskAttempts] allows. Step then returns an error with the
+// same code and text, but not the same type. That error is recorded too, and ends the task if it is returned. A result
+// that cannot be stored holds the task until an operator retries it.
 //
 // Step also fails if the attempt is over, for example because the step will be retried. t.Err() is not nil then, and
 // the task must return. Further steps do not run, and what the task returns is dropped.
 //
 // A task runs one step, group or wait at a time, from its own goroutine. Before its last step or wait, it reads, calls
-// and emits only inside steps. Otherwise it ends with [baton.CodeStepMisuse].
+// and emits only inside steps. Otherwise it is held.
 func Step[T any](t *TaskCtx, name string, run func(ctx context.Context, idempotencyKey string) (T, error)) (T, error) {
 	var result T
 	err := All(t, GroupStep(name, run, &result))
@@ -131,7 +133,7 @@ func (t *TaskCtx) readOutcome(key string, outcome json.RawMessage, decode func([
 func Commit[Req, Res any](t *TaskCtx, name string, m baton.TypedMethod[Req, Res], req Req) (res Res, _ error) {
 	payload, err := codec.EncodeStored(m.Codec(), req, "request", m.Name())
 	if err != nil {
-		return res, err
+		return res, t.attempt.Steps.RefuseArgument(err)
 	}
 	key := wire.StepPrefix + name
 	outcome, err := t.attempt.Steps.Commit(key, m.Name(), payload)
@@ -178,13 +180,23 @@ func (t *TaskCtx) HasReached(name string) bool {
 
 // Resolve ends a wait of the task with a value of up to 1008 KiB of JSON, when the handler's changes are committed. The
 // task need not be waiting yet. Resolve fails with [baton.CodeWaitEnded] if the wait has a value or has timed out, and
-// if the task has ended or was not started.
+// if the task has ended or was not started. It fails with [baton.CodeOtherWait] while the task is in another wait.
 func (t TypedTask[In]) Resolve(tx *Tx, wait string, value any) error {
+	return t.resolve(tx, wait, value, false)
+}
+
+// ResolveEarly is like [TypedTask.Resolve], but also succeeds while the task is in another wait. The value is kept until
+// the task reaches its wait.
+func (t TypedTask[In]) ResolveEarly(tx *Tx, wait string, value any) error {
+	return t.resolve(tx, wait, value, true)
+}
+
+func (t TypedTask[In]) resolve(tx *Tx, wait string, value any, mayBeEarly bool) error {
 	data, err := codec.EncodeStoredAny(baton.JSON, value, "value", wait)
 	if err != nil {
 		return err
 	}
-	return tx.tx.Resolve(t.name, t.key, wait, data)
+	return tx.tx.Resolve(t.name, t.key, wait, data, mayBeEarly)
 }
 
 // StepOutcome is what a task has recorded about a step or a wait. The zero value describes a name that is not recorded.

@@ -27,7 +27,8 @@ type TypedTask[In any] struct {
 // or the loss of its node, until an attempt succeeds or the attempts are used up. A node that shuts
 // down lets its attempts finish for server.Config.TaskGrace.
 //
-// A task that uses [Step] or [WaitFor] is a workflow: it keeps its progress, and can wait for days.
+// A task that uses [Step] or [WaitFor] is a workflow: it keeps its progress, and can wait for days. Only its own
+// final errors end it, as described at [Step]. Any other error holds it.
 //
 // An attempt whose context has ended before run returns has failed, also if run returns nil. Its result is dropped.
 //
@@ -50,7 +51,7 @@ func Task[In, Out any](
 ) TypedTask[In] {
 	topic.MustBeName("task", name)
 	mustBeNew(fmt.Sprintf("task %q", name), mux.tasks[name] != nil)
-	def := &taskDefinition{policy: handler.TaskPolicy{Attempts: 5, Timeout: 10 * time.Minute, Backoff: time.Second}, codec: baton.JSON}
+	def := &taskDefinition{policy: handler.TaskPolicy{Timeout: 10 * time.Minute, Backoff: time.Second}, codec: baton.JSON}
 	for _, o := range options {
 		o.apply(def)
 	}
@@ -92,7 +93,7 @@ type taskDefinition struct {
 type TaskOption struct{ apply func(*taskDefinition) }
 
 // TaskAttempts bounds how often a task runs: 1 to 1000, by default 5. An attempt whose node is lost
-// counts too.
+// counts too. In a workflow it bounds the attempts of each step, which have no limit by default.
 func TaskAttempts(n int) TaskOption {
 	mustBeInRange("TaskAttempts", n, 1, 1000)
 	return TaskOption{func(d *taskDefinition) { d.policy.Attempts = uint32(n) }}

@@ -23,7 +23,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
-// heldTaskMux has the method "start". Its task passes a step and a sleep, and is then held because it fails before both.
+// heldTaskMux has the method "start". Its task passes two steps and a sleep, and is then held because it fails before them.
 func heldTaskMux() *handlers.Mux {
 	mux := handlers.KV()
 	var hasCharged atomic.Bool
@@ -32,6 +32,9 @@ func heldTaskMux() *handlers.Mux {
 			return "", errors.New("confidential error")
 		}
 		_, _ = handlers.Step(t, "charge", func(context.Context, string) (string, error) { return "confidential receipt", nil })
+		_, _ = handlers.Step(t, "coupon", func(context.Context, string) (string, error) {
+			return "", handlers.Permanent(errors.New("confidential coupon"))
+		})
 		hasCharged.Store(true)
 		return "", handlers.Sleep(t, "cool-off", time.Millisecond)
 	}, func(*handlers.Tx, string, error) error { return nil })

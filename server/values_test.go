@@ -28,9 +28,7 @@ func TestValuesThatWouldChangeAreNotStored(t *testing.T) {
 	newMux := func() *handlers.Mux {
 		mux := handlers.NewMux()
 		run := func(t *handlers.TaskCtx, _ object) (object, error) {
-			_, stepErr := handlers.Step(t, "step", func(context.Context, string) (object, error) { return bad, nil })
-			_, commitErr := handlers.Commit(t, "commit", method, bad)
-			expectRefusals(stepErr, commitErr, t.Checkpoint(bad))
+			expectRefusals(t.Checkpoint(bad))
 			return bad, nil
 		}
 		task := handlers.Task(mux, "task", run, func(_ *handlers.Tx, _ object, err error) error {
@@ -50,7 +48,7 @@ func TestValuesThatWouldChangeAreNotStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.AwaitTasks("s")
-		if refusals != 10 {
+		if refusals != 8 {
 			t.Errorf("%d writes were tried", refusals)
 		}
 	})

@@ -196,6 +196,7 @@ func addCellStatus(sum *admin.Status, st admin.Status) {
 	sum.Sessions.Migrating += st.Sessions.Migrating
 	sum.Sessions.Unreadable += st.Sessions.Unreadable
 	sum.Sessions.Asleep += st.Sessions.Asleep
+	sum.FailedWork += st.FailedWork
 	sum.Keys += st.Keys
 	sum.ShortOfDisk = sum.ShortOfDisk || st.ShortOfDisk
 	sum.ByteBudget.Used += st.ByteBudget.Used

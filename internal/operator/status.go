@@ -106,6 +106,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			Asleep:     counts.Asleep,
 			Unreadable: st.UnreadableSessions(),
 		}
+		out.FailedWork = st.FailedWork()
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)
 		out.ShortOfDisk = st.IsShortOfDisk()

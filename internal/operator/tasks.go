@@ -30,6 +30,7 @@ func taskInfo(t *wire.Timer, nowUS uint64, nodeName func(id string) string) admi
 	switch runner := t.GetAttempt().GetRunner(); {
 	case t.IsHeld():
 		info.State = admin.TaskHeld
+		info.NeedsRetry = progress.GetKept().GetNeedsRetry()
 		// A colon may be followed by an error of the application, which may quote values.
 		info.HoldReason, _, _ = strings.Cut(progress.GetKept().GetError().GetMessage(), ": ")
 	case t.KeepsResult():
@@ -85,10 +86,13 @@ func stepInfo(key string, o workerhandler.Outcome) admin.StepInfo {
 		info.Kind = admin.KindWait
 		info.Outcome = admin.StepResolved
 	}
+	if last := cmp.Or(o.Error, o.LastError); last != nil {
+		info.Code = last.Code
+		info.Message = wire.Clip(last.Message, workerhandler.ReasonBytesMax)
+	}
 	switch {
 	case o.Error != nil:
 		info.Outcome = admin.StepFailed
-		info.Code = o.Error.Code
 	case o.Timeout:
 		info.Outcome = admin.StepTimedOut
 	case o.Pending:

@@ -178,7 +178,8 @@ const (
 	// Steps of tasks.
 	Code_STEP_MISUSE Code = 440 // a task has used steps in a way that cannot be replayed
 	Code_WAIT_ENDED  Code = 441 // the wait has an outcome, or its task has ended
-	Code_TASK_HELD   Code = 442 // the task's code does not fit the steps that the task has recorded
+	Code_TASK_HELD   Code = 442 // the task cannot go on at present
+	Code_OTHER_WAIT  Code = 443 // the task is in another wait than the one that a handler resolves
 	// Upgrades.
 	Code_UPGRADE_NOT_FINAL Code = 460 // the request needs a feature level that the cluster does not have yet
 	// Cells.
@@ -320,6 +321,7 @@ var (
 		440: "STEP_MISUSE",
 		441: "WAIT_ENDED",
 		442: "TASK_HELD",
+		443: "OTHER_WAIT",
 		460: "UPGRADE_NOT_FINAL",
 		500: "OTHER_CELL",
 		501: "UNKNOWN_CELL",
@@ -456,6 +458,7 @@ var (
 		"STEP_MISUSE":            440,
 		"WAIT_ENDED":             441,
 		"TASK_HELD":              442,
+		"OTHER_WAIT":             443,
 		"UPGRADE_NOT_FINAL":      460,
 		"OTHER_CELL":             500,
 		"UNKNOWN_CELL":           501,
@@ -614,7 +617,7 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rREASON_FAILED\x10\x01\x12\x14\n" +
 	"\x10REASON_CANCELLED\x10\x02\x12\x0f\n" +
 	"\vREASON_LOST\x10\x03\x12\x13\n" +
-	"\x0fREASON_TOO_SLOW\x10\x04*\xb2\x14\n" +
+	"\x0fREASON_TOO_SLOW\x10\x04*\xc3\x14\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -758,7 +761,9 @@ const file_wire_code_proto_rawDesc = "" +
 	"\vSTEP_MISUSE\x10\xb8\x03\x12\x0f\n" +
 	"\n" +
 	"WAIT_ENDED\x10\xb9\x03\x12\x0e\n" +
-	"\tTASK_HELD\x10\xba\x03\x12\x16\n" +
+	"\tTASK_HELD\x10\xba\x03\x12\x0f\n" +
+	"\n" +
+	"OTHER_WAIT\x10\xbb\x03\x12\x16\n" +
 	"\x11UPGRADE_NOT_FINAL\x10\xcc\x03\x12\x0f\n" +
 	"\n" +
 	"OTHER_CELL\x10\xf4\x03\x12\x11\n" +

@@ -33,8 +33,8 @@ func StepName(key string) string {
 // result handler has failed.
 func (t *Timer) KeepsResult() bool { return t.GetId().IsTask() && t.KeepsFailure() && !t.IsHeld() }
 
-// IsHeld reports whether the timer has a task whose code does not fit its journal. The reason is kept like a failure,
-// so that operators find it, but the task has not ended: it is tried again until the code fits.
+// IsHeld reports whether the timer has a task that cannot go on at present. The reason is kept like a failure,
+// so that operators find it, but the task has not ended: it is tried again, by itself or by an operator.
 func (t *Timer) IsHeld() bool {
 	return t.GetId().IsTask() && t.KeepsFailure() && t.GetState().GetResult() == nil
 }

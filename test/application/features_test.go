@@ -86,7 +86,7 @@ var features = []feature{
 	},
 	{
 		"let a workflow wait, and end its wait",
-		"handlers.WaitFor handlers.Sleep TypedTask.Resolve",
+		"handlers.WaitFor handlers.Sleep TypedTask.Resolve TypedTask.ResolveEarly",
 		"task.waitFor task.sleep tx.resolve",
 		"t.wait_for t.sleep tx.resolve",
 	},

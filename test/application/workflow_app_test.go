@@ -35,7 +35,7 @@ type workflow struct {
 	code    code
 	effects []string          // the name of each step whose function has run, in order
 	keys    map[string]string // the idempotency key of each step
-	failure error             // the last error that the result handler has got
+	over    error             // why the last attempt was over when its code returned
 	onDone  func(*handlers.Tx) error
 }
 
@@ -62,12 +62,15 @@ func (f *workflow) runCode(t *handlers.TaskCtx, _ none) (string, error) {
 	f.mu.Lock()
 	c := f.code
 	f.mu.Unlock()
-	return c(t)
+	result, err := c(t)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.over = context.Cause(t)
+	return result, err
 }
 
 func (f *workflow) applyResult(tx *handlers.Tx, result string, err error) error {
 	f.mu.Lock()
-	f.failure = err
 	onDone := f.onDone
 	f.mu.Unlock()
 	if err != nil {
@@ -102,6 +105,18 @@ func (f *workflow) resolve(name string, value any) {
 	if err := f.tryResolve(name, value); err != nil {
 		f.t.Fatal(err)
 	}
+}
+
+func (f *workflow) resolveEarly(name string, value any) {
+	f.t.Helper()
+	f.do(f.s, func(tx *handlers.Tx) error { return f.task.ResolveEarly(tx, name, value) })
+}
+
+// wantHeld runs the task as far as it gets, and checks that it has not ended and is listed as failed work.
+func (f *workflow) wantHeld() {
+	f.t.Helper()
+	f.wantResults()
+	f.wantKept("s", 1)
 }
 
 // wantResults runs the task as far as it gets, and checks all that the handlers have noted.

@@ -49,6 +49,7 @@ type startRequest struct {
 type answerRequest struct {
 	Run, Value int
 	Name       string
+	MayBeEarly bool
 }
 
 type commitRequest struct {
@@ -159,6 +160,9 @@ func (a *workflowApp) handleAnswer(tx *handlers.Tx, req answerRequest) (struct{}
 	}
 	if state.Present.Run != req.Run {
 		return struct{}{}, baton.AppError(codeReplaced, "the session runs another workflow")
+	}
+	if req.MayBeEarly {
+		return struct{}{}, a.task.ResolveEarly(tx, req.Name, req.Value)
 	}
 	return struct{}{}, a.task.Resolve(tx, req.Name, req.Value)
 }

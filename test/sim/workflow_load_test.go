@@ -111,7 +111,7 @@ func (l *workflowLoad) settle(a *admin.Client) map[string]int {
 	return l.model.copyCounts()
 }
 
-// listRemains describes the sessions that have a task or a journal. It retries each result handler that was given up
+// listRemains describes the sessions that have a task or a journal. It retries each step and result handler that was given up
 // because its owners kept crashing.
 func (l *workflowLoad) listRemains(a *admin.Client) (left []string) {
 	ctx, cancel := context.WithTimeout(l.ctx, callTime)
@@ -123,7 +123,7 @@ func (l *workflowLoad) listRemains(a *admin.Client) (left []string) {
 			continue
 		}
 		c := info.Contents
-		if slices.ContainsFunc(c.Tasks, func(t admin.TaskInfo) bool { return t.State == admin.TaskKept }) {
+		if slices.ContainsFunc(c.Tasks, func(t admin.TaskInfo) bool { return t.State == admin.TaskKept || t.NeedsRetry }) {
 			_, err = a.RetryFailures(ctx, admin.FailureRequest{ID: id})
 		}
 		if len(c.Tasks) > 0 || slices.ContainsFunc(c.Collections, func(c admin.CollectionInfo) bool { return wire.IsJournal(c.Name) }) {
@@ -239,7 +239,11 @@ func (s *workflowSender) awaitMoment(ctx context.Context, o *op) {
 func (s *workflowSender) answer(ctx context.Context, o *op) {
 	s.repeat(ctx, func(ctx context.Context, session baton.Caller) bool {
 		value := s.model.newValue()
-		_, err := answerWorkflow.Call(ctx, session, answerRequest{Run: o.run.id, Name: o.name, Value: value})
+		_, err := answerWorkflow.Call(
+			ctx,
+			session,
+			answerRequest{Run: o.run.id, Name: o.name, Value: value, MayBeEarly: s.rng.IntN(2) == 0},
+		)
 		switch {
 		case err == nil:
 			s.model.count("answers accepted")
@@ -247,6 +251,9 @@ func (s *workflowSender) answer(ctx context.Context, o *op) {
 		case baton.CodeOf(err) == baton.CodeWaitEnded:
 			s.model.count("answers refused")
 			s.model.observeRefusal(o, strconv.Itoa(value))
+		case baton.CodeOf(err) == baton.CodeOtherWait:
+			s.model.observeTooEarly(o, strconv.Itoa(value))
+			return false
 		default:
 			return baton.AppCode(err) == codeReplaced
 		}

@@ -54,7 +54,7 @@ type op struct {
 	endedAt   time.Time // when the op was first known to have ended
 	outcome   string    // empty while it is unknown
 	witness   string    // who has first seen the outcome
-	refused   []string  // the values whose senders were told that the wait had ended
+	refused   []string  // the values whose senders were refused
 	wasUndone bool      // a restore has taken its outcome back
 }
 
@@ -227,6 +227,13 @@ func (m *workflowModel) observeRefusal(o *op, value string) {
 	m.checkEnded(o)
 }
 
+// observeTooEarly notes that the sender of a value was told that the task was in another wait.
+func (m *workflowModel) observeTooEarly(o *op, value string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o.refused = append(o.refused, value)
+}
+
 // checkEnded checks that no refused answer is the outcome of an op that has ended (W5), and that no timeout is early
 // (W6). m.mu is held.
 func (m *workflowModel) checkEnded(o *op) {
@@ -256,7 +263,7 @@ func (m *workflowModel) checkRecord(record workflowRecord) {
 		m.count("cancelled")
 	case record.Error == "":
 		m.count("completed")
-	case record.Code == baton.CodeTaskLost:
+	case record.Code == baton.CodeTaskLost && len(record.Journal) == 0: // it was no workflow yet (W12)
 		m.count("lost")
 	default:
 		m.w.violation("workflow %d has failed: %s", r.id, record.Error)

@@ -47,7 +47,12 @@ func statusOf(code wire.Code) int {
 		return http.StatusNotFound
 	case wire.Code_REQUEST_TIMEOUT:
 		return http.StatusRequestTimeout
-	case wire.Code_APPLICATION_ERROR, wire.Code_TASK_RUNNING, wire.Code_WAIT_ENDED, wire.Code_SESSION_EXISTS, wire.Code_INBOX_FULL:
+	case wire.Code_APPLICATION_ERROR,
+		wire.Code_TASK_RUNNING,
+		wire.Code_WAIT_ENDED,
+		wire.Code_OTHER_WAIT,
+		wire.Code_SESSION_EXISTS,
+		wire.Code_INBOX_FULL:
 		return http.StatusConflict
 	case wire.Code_REQUEST_TOO_LARGE, wire.Code_VALUE_TOO_LARGE, wire.Code_STATE_TOO_LARGE, wire.Code_FRAME_TOO_LARGE,
 		wire.Code_COLLECTIONS_FULL, wire.Code_TOO_MANY_ITEMS:

@@ -171,6 +171,11 @@ func (a *api) getSession(ctx context.Context, q url.Values) (_ any, err error) {
 		for i := range info.Contents.Failures {
 			info.Contents.Failures[i].Message = "" // it may quote values of the session
 		}
+		for _, task := range info.Contents.Tasks {
+			for i := range task.Steps {
+				task.Steps[i].Message = ""
+			}
+		}
 	}
 	resp.Session = &info
 	resp.Clients, err = a.source.Clients(ctx, admin.ClientFilter{Session: id, Limit: clientsShown})

@@ -177,6 +177,7 @@ func (c changes) applyTasks(list []byte) error {
 			Task  string          `json:"task"`
 			Wait  string          `json:"wait"`
 			Value json.RawMessage `json:"value"`
+			Early bool            `json:"early"`
 		} `json:"resolve"`
 	}
 	if err := decodeEffects(list, alarmChangesMax, errTooManyAlarmChanges, &tasks); err != nil {
@@ -185,7 +186,7 @@ func (c changes) applyTasks(list []byte) error {
 	for _, t := range tasks {
 		switch _, known := c.handlers.Tasks[t.Name]; {
 		case t.Resolve != nil:
-			if err := c.tx.Resolve(c.typ+":"+t.Resolve.Task, t.Key, t.Resolve.Wait, orNull(t.Resolve.Value)); err != nil {
+			if err := c.tx.Resolve(c.typ+":"+t.Resolve.Task, t.Key, t.Resolve.Wait, orNull(t.Resolve.Value), t.Resolve.Early); err != nil {
 				return err
 			}
 		case t.Cancel:

@@ -210,7 +210,7 @@ func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok b
 
 func (h handlerSpec) taskPolicy() *handler.TaskPolicy {
 	return &handler.TaskPolicy{
-		Attempts: cmp.Or(h.Attempts, 5),
+		Attempts: h.Attempts,
 		Timeout:  cmp.Or(milliseconds(h.TimeoutMS), 10*time.Minute),
 		Backoff:  cmp.Or(milliseconds(h.BackoffMS), time.Second),
 	}

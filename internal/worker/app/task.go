@@ -160,11 +160,11 @@ func serveTaskMessage(a *task.Attempt, req *request, x *exchange, m *message) (_
 }
 
 // asTaskError is asError for the error of a task. To an app, a refusal by Baton is an error with a code like any other,
-// so the task's error is permanent if it or one of its causes has the name of a permanent refusal as its code.
+// so the task's error wraps a permanent refusal if it or one of its causes has that refusal's name as its code.
 func (f *failure) asTaskError() error {
 	isRefusal := func(c wire.Code) bool { return f.Code == c.Label() || slices.Contains(f.Causes[:], c.Label()) }
-	if slices.ContainsFunc(task.PermanentRefusals, isRefusal) {
-		return handler.PermanentError{Err: f.asError()}
+	if i := slices.IndexFunc(task.PermanentRefusals, isRefusal); i >= 0 {
+		return wire.AsError(f.asError()).WithCause(&wire.Error{Code: task.PermanentRefusals[i]})
 	}
 	return f.asError()
 }

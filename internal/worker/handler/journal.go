@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"time"
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -21,7 +22,7 @@ import (
 //
 // The deadline is never stored in the journal, because only timers are shifted to the log time of another cell.
 
-// ErrJournalFull ends a task whose journal has no space for a further outcome.
+// ErrJournalFull holds a task whose journal has no space for a further outcome.
 var ErrJournalFull = wire.Errorf(
 	wire.Code_TOO_MANY_ITEMS,
 	"a task has at most %d steps and waits, with %d bytes of results: let its result handler start it again",
@@ -105,6 +106,17 @@ func (j journal) record(key string, o Outcome) error {
 	})
 }
 
+// checkOpen fails with errHasOutcome unless a key is new or pending.
+func (j journal) checkOpen(key string) error {
+	page, err := j.tx.View().Read(&wire.Read{Collection: j.id.Name, Key: key})
+	for _, item := range page.GetItems() {
+		if former, err := DecodeOutcome(item.GetValue()); err != nil || !former.Pending {
+			return cmp.Or(err, errHasOutcome)
+		}
+	}
+	return err
+}
+
 // recordAll records the encoded outcomes of a report. It skips the keys that have an outcome, and reports whether there
 // were any.
 func (j journal) recordAll(outcomes []*wire.Change) (skipped bool, _ error) {
@@ -142,6 +154,9 @@ func (tx *Tx) applySteps(report *wire.TaskReport, t *wire.Timer, next *wire.Time
 	if hadOutcome, err = j.recordAll(steps.GetOutcomes()); err != nil {
 		return false, err
 	}
+	if steps.GetBegins() {
+		next.State.MayHaveSteps = true
+	}
 	if steps.GetHold() != nil {
 		next.State.Kept = steps.GetHold()
 	}
@@ -175,16 +190,16 @@ func (tx *Tx) CommitStep(report *wire.TaskReport, run func() ([]byte, error)) ([
 	if len(outcomes) != 1 {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a commit is one step")
 	}
-	page, err := tx.View().Read(&wire.Read{Collection: tx.journalOf(report.GetAttempt().GetTask()).id.Name, Key: outcomes[0].GetKey()})
-	if err != nil {
+	if err := tx.journalOf(report.GetAttempt().GetTask()).checkOpen(outcomes[0].GetKey()); err != nil {
 		return nil, err
 	}
-	for _, item := range page.GetItems() {
-		if former, err := DecodeOutcome(item.GetValue()); err != nil || !former.Pending {
-			return nil, cmp.Or(err, errHasOutcome)
+	reply, err := run()
+	if errors.As(err, new(PermanentError)) {
+		// A reply cannot say that its error is permanent, but an application error ends the step too.
+		if code, text := ClassifyError(err); code == wire.Code_HANDLER_ERROR {
+			err = wire.AppError(code.Label(), text)
 		}
 	}
-	reply, err := run()
 	if err != nil {
 		return nil, err
 	}
@@ -209,9 +224,10 @@ func (tx *Tx) isClosing() bool {
 }
 
 // Resolve gives a wait of a task its value, which is JSON, also before the wait begins. It fails with WAIT_ENDED if the
-// wait has an outcome or the task has ended, so the sender learns whether the task gets the value (W5). It also fails
-// with BAD_KEY, VALUE_TOO_LARGE and ErrJournalFull.
-func (tx *Tx) Resolve(task, taskKey, wait string, value []byte) error {
+// wait has an outcome or the task has ended, so the sender learns whether the task gets the value (W5). Unless mayBeEarly
+// is set, it fails with OTHER_WAIT while the task is in another wait, which may be this one under a former name. It also
+// fails with BAD_KEY, VALUE_TOO_LARGE and ErrJournalFull.
+func (tx *Tx) Resolve(task, taskKey, wait string, value []byte, mayBeEarly bool) error {
 	t := tx.Timer(wire.TaskTimer(task, taskKey))
 	switch {
 	case !IsStepName(wait):
@@ -224,6 +240,11 @@ func (tx *Tx) Resolve(task, taskKey, wait string, value []byte) error {
 	key := wire.WaitPrefix + wait
 	o := ResultOutcome(value)
 	o.Early = t.GetState().GetWaiting() != key
+	other := t.GetState().GetWaiting()
+	if o.Early && other != "" && !mayBeEarly && tx.journalOf(t.GetId()).checkOpen(key) != errHasOutcome {
+		return wire.Errorf(wire.Code_OTHER_WAIT, "cannot resolve %q: the task waits for %q. If the answer may come before its wait, "+
+			"pass { early: true } in TypeScript or early=True in Python, or call ResolveEarly in Go", wait, wire.StepName(other))
+	}
 	err := tx.journalOf(t.GetId()).record(key, o)
 	if err == errHasOutcome {
 		return PermanentError{wire.Errorf(wire.Code_WAIT_ENDED, "cannot resolve %q: the wait was resolved before, or has timed out", wait)}
@@ -241,13 +262,26 @@ func (tx *Tx) TimeOutWait(task *wire.Timer) error {
 	return tx.journalOf(task.GetId()).record(task.GetState().GetWaiting(), Outcome{Timeout: true})
 }
 
+// ReasonBytesMax bounds the reason of a hold, which is stored in the task's timer.
+const ReasonBytesMax = 256
+
+// NewHold returns the record that lists a task as failed work. Only what follows a colon in the reason may quote values.
+func NewHold(cause uint64, reason string, now time.Time) *wire.FailedWork {
+	return &wire.FailedWork{
+		Cause:  cause,
+		Error:  &wire.Reply{Code: wire.Code_TASK_HELD, Message: wire.Clip(TruncateText(reason), ReasonBytesMax)},
+		WallUs: now.UnixMicro(),
+	}
+}
+
 // RetryHeldTask makes a held task due at once, unless an attempt is running. The task stays held until an attempt
-// shows that its code fits.
+// gets further.
 func (tx *Tx) RetryHeldTask(t *wire.Timer) error {
 	if t.GetAttempt() != nil {
 		return nil
 	}
 	state := CloneState(t)
+	state.Kept.NeedsRetry = false
 	state.Kept.Later = 0 // the pauses between the attempts are short again
 	return tx.ChangeTimer(&wire.TimerChange{Id: t.GetId(), KeepPayload: true, State: state})
 }

@@ -22,6 +22,8 @@ type Outcome struct {
 	// Pending marks a name that the task has reached, and that has no outcome yet: the present wait, or a step that
 	// will be tried again. Its JSON is as long as that of Timeout, so a wait can time out in a full session.
 	Pending bool `json:"pending,omitempty"`
+	// LastError is why the last attempt of a pending step has failed. It is for operators.
+	LastError *OutcomeError `json:"last_error,omitempty"`
 	// Early is set if a handler has resolved a wait before the task waited for it.
 	Early bool `json:"early,omitempty"`
 	// Passed has the Order of each early wait that the task has passed on its way to this name. Such a wait costs no
@@ -60,8 +62,8 @@ func (o Outcome) Result() []byte {
 	return o.Bytes
 }
 
-// Err returns the error of a step that has failed, or nil. It is a PermanentError, because the step has used its
-// attempts.
+// Err returns the error of a step that has failed, or nil. It is a PermanentError, because the step has
+// ended.
 func (o Outcome) Err() error {
 	if o.Error == nil {
 		return nil

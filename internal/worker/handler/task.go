@@ -28,6 +28,8 @@ type TaskRunner interface {
 	Policy(session, name string) *TaskPolicy
 	// HasTasks reports whether the application has any task.
 	HasTasks() bool
+	// UsesSteps reports whether a task of that name has begun a step on this node.
+	UsesSteps(name string) bool
 	// HasCapacity reports whether another attempt may begin: this node is below its limit of running attempts, and is not
 	// about to stop.
 	HasCapacity() bool
@@ -37,10 +39,19 @@ type TaskRunner interface {
 
 // TaskPolicy bounds a task's attempts.
 type TaskPolicy struct {
-	Attempts uint32        // at least 1
+	Attempts uint32        // 0 unless the application has set a limit
 	Timeout  time.Duration // the time limit of each attempt
 	Backoff  time.Duration // the delay after the first failure, which then doubles; see the function Backoff
 }
+
+// DefaultAttempts is the number of failed attempts after which a task ends, and a workflow is listed as failed work.
+const DefaultAttempts = 5
+
+// IsLast reports whether a task without steps has no attempt left after it has used so many.
+func (p TaskPolicy) IsLast(used uint32) bool { return used >= cmp.Or(p.Attempts, DefaultAttempts) }
+
+// IsLastOfStep is IsLast for a step, whose attempts only the application limits.
+func (p TaskPolicy) IsLastOfStep(used uint32) bool { return p.Attempts != 0 && used >= p.Attempts }
 
 // TaskAttempt is one run of a task.
 type TaskAttempt struct {
@@ -58,6 +69,8 @@ type TaskAttempt struct {
 	Input, Checkpoint  []byte // must not be modified
 	Outputs            uint64 // how many outputs the task had emitted when it saved Checkpoint
 	HasJournal         bool
+	IsWorkflow         bool             // an earlier attempt has begun a step or a wait, or may have
+	MayHaveSteps       bool             // the task counts as a workflow if this attempt is lost
 	Hold               *wire.FailedWork // why the task is held, or nil
 }
 
@@ -158,7 +171,8 @@ func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) (*wire.TaskReceipt, error
 	}
 	state := CloneState(t)
 	next := &wire.TimerChange{Id: t.GetId(), KeepPayload: true, State: state}
-	if !report.GetPostponed() {
+	endsStep := report.GetResult() != nil || report.GetSteps().GetAdvances()
+	if !report.GetPostponed() && (endsStep || !state.GetKept().GetPastReplay()) {
 		state.Kept = nil // a held task has gone on
 	}
 	switch {
@@ -166,6 +180,8 @@ func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) (*wire.TaskReceipt, error
 		next.AfterUs, state.Losses = report.GetRetryUs(), cmp.Or(report.GetLosses(), state.GetLosses())
 		if report.GetPostponed() {
 			state.Attempts--
+		} else if report.GetSteps() == nil {
+			state.MayHaveSteps = false
 		}
 	case report.GetResult() != nil:
 		state.Result, state.Checkpoint, state.CheckpointOutputs = report.GetResult(), nil, 0

@@ -273,29 +273,13 @@ func (r *reporter) sendAfterOutputs(report *wire.TaskReport) (receipt []byte, _ 
 }
 
 // sendResult sends the attempt's last report, after the queued outputs. It adds the outcome to the report: failure if
-// that is not nil, and otherwise result. A result that is too large for the session is replaced by an error.
+// that is not nil, and otherwise result.
 func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure error) error {
 	report.Result = &wire.Reply{Payload: result}
-	if failure == nil && len(result) > wire.ValueBytesMax {
-		failure = wire.Errorf(
-			wire.Code_VALUE_TOO_LARGE,
-			"the result of a task has at most %d bytes, not %d",
-			wire.ValueBytesMax,
-			len(result),
-		)
-	}
 	if failure != nil {
 		report.Result = handler.ErrorReply(failure)
 	}
 	_, err := r.sendAfterOutputs(report)
-	switch wire.CodeOf(err) {
-	case wire.Code_STATE_TOO_LARGE:
-		err = wire.Errorf(wire.Code_STATE_TOO_LARGE, "the task's result or checkpoint does not fit the session's state")
-	case wire.Code_TOO_MANY_ITEMS: // the journal is full
-	default:
-		return err
-	}
-	_, err = r.sendAfterOutputs(&wire.TaskReport{Result: handler.ErrorReply(err)})
 	return err
 }
 

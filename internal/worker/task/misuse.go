@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The errors in this file end a task that uses steps wrongly. Each shows the right code.
+// The errors in this file hold a task that uses steps wrongly. Each shows the right code.
 
 // examples is the right code in one language.
 type examples struct{ group, race, await, use string }

@@ -8,8 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// PermanentRefusals lists the codes that end a task without a further attempt. Each says that the request itself is
-// wrong or too large, so the next attempt would repeat the task's work only to be refused again.
+// PermanentRefusals lists the codes that end a task without a further attempt, and hold a workflow. Each says that the
+// request itself is wrong or too large, so the next attempt would repeat the work only to be refused again.
 //
 // A code is not listed if time, an operator or a deploy can remove its cause, as with a quota, a full disk, a lost owner,
 // an unknown method or a session that does not exist. That includes COLLECTIONS_FULL, whose limit is a setting, but not
@@ -37,4 +37,26 @@ var PermanentRefusals = []wire.Code{
 func isPermanent(err error) bool {
 	isRefusal := func(c wire.Code) bool { return errors.Is(err, &wire.Error{Code: c}) }
 	return errors.As(err, new(handler.PermanentError)) || slices.ContainsFunc(PermanentRefusals, isRefusal)
+}
+
+// hasCode reports whether err is or wraps an error with one of the codes. The SDKs of apps present Baton's refusals as
+// application errors, so the label of a code counts too.
+func hasCode(err error, codes ...wire.Code) bool {
+	return slices.ContainsFunc(codes, func(c wire.Code) bool {
+		return errors.Is(err, &wire.Error{Code: c}) || errors.Is(err, wire.AppError(c.Label(), ""))
+	})
+}
+
+// needsOtherCode reports whether err is or wraps a refusal that the same code would meet again.
+func needsOtherCode(err error) bool {
+	return hasCode(err, PermanentRefusals...) || hasCode(err, wire.Code_UNKNOWN_METHOD)
+}
+
+// isDecision reports whether the application has made err to end a step or a workflow: it is permanent or has the
+// application's own code, and is no refusal by Baton.
+func isDecision(err error) bool {
+	code := wire.AsError(err).App()
+	named, ok := wire.CodeNamed(code)
+	isOwnCode := code != "" && (!ok || named.Label() != code)
+	return (isOwnCode || isPermanent(err)) && !needsOtherCode(err)
 }

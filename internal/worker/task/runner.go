@@ -59,7 +59,7 @@ func (PostponedError) Error() string { return "the attempt is postponed" }
 // was migrated to a newer state version than that app has.
 type LostError struct {
 	Err    error
-	Losses *wire.TaskLosses // the task's history of lost attempts, including this attempt
+	Losses *wire.TaskLosses // the task's history of lost attempts, including this attempt; none is excused if it kills apps
 	After  time.Duration    // the delay before the next attempt; 0: the task's backoff
 }
 
@@ -90,7 +90,7 @@ type Stats struct {
 	OK, Retried, Failed, Superseded uint64
 	// Postponed counts the starts that had to wait because RunningMax attempts were running.
 	Postponed uint64
-	// Waited counts the attempts that have ended in a wait, and Held those whose code did not fit the task's steps.
+	// Waited counts the attempts that have ended in a wait, and Held those after which the task was held.
 	Waited, Held uint64
 }
 
@@ -102,6 +102,8 @@ type Runner struct {
 
 	ok, retried, failed, superseded, postponed, waited, held atomic.Uint64
 	isDraining                                               atomic.Bool
+	// withSteps has the names of the tasks that have begun a step on this node.
+	withSteps sync.Map
 
 	mu      sync.Mutex
 	running int
@@ -130,6 +132,12 @@ func (r *Runner) Policy(session, name string) *handler.TaskPolicy {
 
 // HasTasks implements handler.TaskRunner.
 func (r *Runner) HasTasks() bool { return len(r.cfg.Tasks) > 0 }
+
+// UsesSteps implements handler.TaskRunner.
+func (r *Runner) UsesSteps(name string) bool {
+	_, ok := r.withSteps.Load(name)
+	return ok
+}
 
 // HasCapacity implements handler.TaskRunner.
 func (r *Runner) HasCapacity() bool {
@@ -228,7 +236,7 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	defer limit.stop()
 	traced, endSpan := startSpan(limit, r.cfg.Tracer, &info)
 	a := &Attempt{Context: traced, TaskAttempt: info, reporter: newReporter(ctx, cancel, &r.cfg, info)}
-	a.Steps = newSteps(info, a.reporter, limit, r.isDraining.Load)
+	a.Steps = newSteps(info, a.reporter, limit, r)
 	watch, stopWatch := context.WithCancel(ctx)
 	go r.watchAttempt(watch, cancel, info)
 	a.reporter.steps = a.Steps
@@ -253,7 +261,12 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	if unused := a.Steps.listUnusedAnswers(); len(unused) > 0 && report.GetRetryUs() == 0 {
 		r.cfg.Log.Warn("a task ends without waiting for an answer that it has got", "session", a.Session, "task", a.Name, "wait", unused[0])
 	}
-	r.countEnd(a.Steps.Current(), report, err, a.reporter.sendResult(report, result, err))
+	reportErr := a.reporter.sendResult(report, result, err)
+	if code := wire.CodeOf(reportErr); code == wire.Code_STATE_TOO_LARGE || code == wire.Code_TOO_MANY_ITEMS {
+		report, err = a.Steps.planWithoutSpace(reportErr)
+		reportErr = a.reporter.sendResult(report, nil, err)
+	}
+	r.countEnd(a.Steps.Current(), report, err, reportErr)
 }
 
 // countEnd counts and logs how an attempt has ended. err is the attempt's error, and reportErr that of its last report.
@@ -267,8 +280,8 @@ func (r *Runner) countEnd(a handler.TaskAttempt, report *wire.TaskReport, err, r
 		log(slog.LevelInfo, "an attempt of a task has ended without a result", "why", reportErr)
 	case hold != nil:
 		r.held.Add(1)
-		if hold.GetLater() == 0 {
-			log(slog.LevelError, "a task is held: deploy code that fits its steps, or see baton session show", "why", err)
+		if hold.GetLater() == 0 || hold.GetNeedsRetry() {
+			log(slog.LevelError, "a task is held: see baton session show", "why", err)
 		}
 	case report.GetSteps().GetWait() != "":
 		r.waited.Add(1)
@@ -320,7 +333,16 @@ func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error)
 	if err := a.Steps.load(a, directReader{a}); err != nil {
 		return nil, err
 	}
-	return def.Run(a)
+	result, err := def.Run(a)
+	if err == nil && len(result) > wire.ValueBytesMax {
+		return nil, wire.Errorf(
+			wire.Code_VALUE_TOO_LARGE,
+			"the result of a task has at most %d bytes, not %d",
+			wire.ValueBytesMax,
+			len(result),
+		)
+	}
+	return result, err
 }
 
 // watchAttempt polls until ctx ends, and cancels the attempt if its task was cancelled, a later attempt has begun, or

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -23,7 +22,7 @@ import (
 const GroupStepsMax = 1000
 
 // Steps enforces the rules for the steps and waits of one attempt, for tasks in every language. An SDK only asks, runs
-// a step's function, and reports. The rules are W1 to W11 in docs/reference/invariants.md.
+// a step's function, and reports. The rules are W1 to W12 in docs/reference/invariants.md.
 //
 // A task's function always runs from its start. For each step that has an outcome in the journal, it gets that outcome
 // without running the step: that is the replay. Replay is safe only if the code asks for the same names as before, so
@@ -38,8 +37,7 @@ const GroupStepsMax = 1000
 type Steps struct {
 	reporter *reporter
 	limit    *timeLimit
-	// isDraining reports whether the node is stopping.
-	isDraining func() bool
+	runner   *Runner
 	// ending is a semaphore that is held while a step ends, so that only the last step of a group advances the task.
 	ending chan struct{}
 
@@ -48,26 +46,25 @@ type Steps struct {
 	progress *progress           // nil until the present step has saved a new checkpoint
 	replay   *replay
 	examples examples
-	// running has the keys of the last request that have no outcome yet. The value is true for a step that has failed,
-	// and that the next attempt runs again.
-	running   map[string]bool
-	failure   error // of one such step
-	isGroup   bool  // the last request has several steps
-	outside   use   // how the task has used its session outside a step, if it has
+	// running has the keys of the last request that have no outcome yet. The value is the error of a step that has
+	// failed, and that the next attempt runs again.
+	running   map[string]error
+	isGroup   bool // the last request has several steps
+	outside   use  // how the task has used its session outside a step, if it has
 	isLeaving bool
 	over      error // why the attempt has ended early; it replaces the result of the task's function
 }
 
-func newSteps(info handler.TaskAttempt, r *reporter, limit *timeLimit, isDraining func() bool) *Steps {
+func newSteps(info handler.TaskAttempt, r *reporter, limit *timeLimit, runner *Runner) *Steps {
 	return &Steps{
-		reporter:   r,
-		limit:      limit,
-		isDraining: isDraining,
-		ending:     make(chan struct{}, 1),
-		info:       info,
-		replay:     newReplay(nil),
-		examples:   examplesByLanguage["go"],
-		running:    map[string]bool{},
+		reporter: r,
+		limit:    limit,
+		runner:   runner,
+		ending:   make(chan struct{}, 1),
+		info:     info,
+		replay:   newReplay(nil),
+		examples: examplesByLanguage["go"],
+		running:  map[string]error{},
 	}
 }
 
@@ -139,29 +136,38 @@ type Answer struct {
 
 // Begin asks for one step, or for a group of steps that run together. It returns an answer for each key.
 func (s *Steps) Begin(keys []string) ([]Answer, error) {
-	answers, wasHeld, err := s.begin(keys)
-	if err == nil && wasHeld {
-		// Any report releases the task. Without this one, operators would see the hold until the step has ended.
-		_, err = s.reporter.sendAfterOutputs(&wire.TaskReport{})
+	answers, mustReport, err := s.begin(keys)
+	if !mustReport {
+		return answers, err
 	}
-	return answers, err
+	s.runner.withSteps.Store(s.reporter.info.Name, true)
+	if _, err := s.reporter.sendAfterOutputs(&wire.TaskReport{Steps: &wire.StepReport{Begins: true}}); err != nil {
+		return nil, s.abort(err)
+	}
+	return answers, nil
 }
 
-func (s *Steps) begin(keys []string) (answers []Answer, wasHeld bool, _ error) {
+// begin also returns whether the session must learn that a step begins: because it could not tell otherwise that the
+// task is a workflow, or because operators would see a hold that is over until the step has ended.
+func (s *Steps) begin(keys []string) (answers []Answer, mustReport bool, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.checkRequest(keys); err != nil {
 		return nil, false, err
 	}
 	if len(keys) > GroupStepsMax {
-		return nil, false, s.refuse(misusef("a group has at most %d steps, not %d: use several groups", GroupStepsMax, len(keys)))
+		return nil, false, s.end(misusef("a group has at most %d steps, not %d: use several groups", GroupStepsMax, len(keys)))
 	}
 	if s.replay.hasNew(keys) {
-		if s.isLeaving || s.isDraining() {
+		if s.isLeaving || s.runner.isDraining.Load() {
 			return nil, false, s.end(PostponedError{After: time.Millisecond})
 		}
-		wasHeld = s.info.Hold != nil
-		s.info.Hold = nil
+		mustReport = !s.info.MayHaveSteps
+		s.info.MayHaveSteps = true
+		if s.info.Hold != nil && !s.info.Hold.GetPastReplay() {
+			mustReport = true
+			s.info.Hold = nil
+		}
 	}
 	s.isGroup = len(keys) > 1
 	answers = make([]Answer, len(keys))
@@ -172,9 +178,9 @@ func (s *Steps) begin(keys []string) (answers []Answer, wasHeld bool, _ error) {
 		}
 		sum := sha256.Sum256([]byte(s.info.Fence().IdempotencyKey() + key))
 		answers[i].IdempotencyKey = hex.EncodeToString(sum[:16])
-		s.running[key] = false
+		s.running[key] = nil
 	}
-	return answers, wasHeld, nil
+	return answers, mustReport, nil
 }
 
 // checkRequest ends the attempt unless the task may now ask for the keys. s.mu is held.
@@ -183,17 +189,17 @@ func (s *Steps) checkRequest(keys []string) error {
 		return err
 	}
 	if len(s.running) > 0 {
-		return s.refuse(s.examples.errOverlap(s.firstRunning(), keys[0]))
+		return s.end(s.examples.errOverlap(s.firstRunning(), keys[0]))
 	}
 	if s.outside != "" {
-		return s.refuse(s.examples.errOutside(s.outside, keys[0]))
+		return s.end(s.examples.errOutside(s.outside, keys[0]))
 	}
 	for _, key := range keys {
 		if !handler.IsStepName(wire.StepName(key)) {
-			return s.refuse(errBadName(key))
+			return s.end(errBadName(key))
 		}
 		if !s.replay.reach(key) {
-			return s.refuse(errRepeated(key))
+			return s.end(errRepeated(key))
 		}
 	}
 	if !s.replay.hasNew(keys) {
@@ -205,7 +211,7 @@ func (s *Steps) checkRequest(keys []string) error {
 			describeKey(asked), describeKey(missed)))
 	}
 	if len(s.replay.names) > wire.JournalNamesMax {
-		return s.end(handler.ErrJournalFull)
+		return s.end(holdf("%s", wire.AsError(handler.ErrJournalFull).Message))
 	}
 	return nil
 }
@@ -221,13 +227,17 @@ func (s *Steps) end(reason error) error {
 	return s.over
 }
 
-// refuse ends the task with an error of misuse. If earlier attempts have come further than this one, the fault is in
-// code that has changed since, so the task is held instead. s.mu is held.
-func (s *Steps) refuse(misuse error) error {
-	if s.replay.firstExpected() != "" {
-		return s.end(holdf("%s", wire.AsError(misuse).Message))
-	}
-	return s.end(misuse)
+// abort is end for a caller that does not hold s.mu.
+func (s *Steps) abort(reason error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.end(reason)
+}
+
+// RefuseArgument holds the task because the SDK has refused an argument of a step with err. The task must not take that
+// for a failure of the step.
+func (s *Steps) RefuseArgument(err error) error {
+	return s.abort(misusef("a step has an invalid argument: %v", err))
 }
 
 // RefuseOverlap ends the attempt because the task has begun the second key while the first was still running. An empty
@@ -236,23 +246,19 @@ func (s *Steps) RefuseOverlap(first, second string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if second == "" {
-		return s.refuse(s.examples.errUnfinished(first))
+		return s.end(s.examples.errUnfinished(first))
 	}
-	return s.refuse(s.examples.errOverlap(first, second))
+	return s.end(s.examples.errOverlap(first, second))
 }
 
 // Hold holds the task because the outcome of a key does not fit the type that the task's code expects.
 func (s *Steps) Hold(key, why string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.end(holdf("the code cannot read the outcome of %s: %s", describeKey(key), why))
+	return s.abort(holdf("the code cannot read the outcome of %s: %s", describeKey(key), why))
 }
 
 // HoldUnreadable holds the task, also one without steps, because its code cannot read its input or its checkpoint.
 func (s *Steps) HoldUnreadable(why error) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.end(holdf("the code %s", wire.AsError(why).Message))
+	return s.abort(holdf("the code %s", wire.AsError(why).Message))
 }
 
 // use is a way in which a task uses its session, in the words of an error.
@@ -276,10 +282,10 @@ func (s *Steps) noteUse(u use) error {
 	case len(s.running) == 0:
 		s.outside = u
 		if missed := s.replay.firstExpected(); missed != "" {
-			return s.refuse(s.examples.errOutside(u, missed))
+			return s.end(s.examples.errOutside(u, missed))
 		}
 	case s.isGroup && u != useRead && u != useCall: // outputs and checkpoints have one sequence for the whole task
-		return s.refuse(s.examples.errInGroup(u))
+		return s.end(s.examples.errInGroup(u))
 	}
 	return nil
 }
@@ -322,23 +328,22 @@ func (s *Steps) checkEnd(key string, failure error) (mustRecord, isLast bool, _ 
 	if err := cmp.Or(s.over, s.limit.cutOff()); err != nil {
 		return false, false, err
 	}
-	if hasFailed, ok := s.running[key]; !ok || hasFailed {
+	if former, ok := s.running[key]; !ok || former != nil {
 		return false, false, s.end(wire.Errorf(wire.Code_BAD_REQUEST, "the app has ended %s, which is not running", describeKey(key)))
 	}
-	if failure == nil || planRetry(&s.info, failure).GetRetryUs() == 0 {
+	if failure == nil || s.isFinal(failure) {
 		return true, len(s.running) == 1, nil
 	}
-	s.running[key] = true
-	s.failure = fmt.Errorf("%s: %w", describeKey(key), failure)
+	s.running[key] = failure
 	return false, false, s.endIfAllFailed()
 }
 
 // endIfAllFailed ends the attempt if only steps that must be tried again are left of the last request. s.mu is held.
 func (s *Steps) endIfAllFailed() error {
-	if len(s.running) == 0 || slices.Contains(slices.Collect(maps.Values(s.running)), false) {
+	if len(s.running) == 0 || slices.Contains(slices.Collect(maps.Values(s.running)), nil) {
 		return nil
 	}
-	return s.end(s.failure)
+	return s.end(s.running[s.firstRunning()])
 }
 
 func (s *Steps) newReport(key string, o handler.Outcome, advances bool) *wire.TaskReport {
@@ -382,6 +387,7 @@ func (s *Steps) finishStep(key string, err error) error {
 	if len(s.running) == 0 {
 		s.info.Number = 1
 		s.info.Losses = nil
+		s.info.Hold = nil
 		s.info.Checkpoint = nil
 		s.reporter.setAttemptNumber(1)
 		s.progress = nil
@@ -392,7 +398,7 @@ func (s *Steps) finishStep(key string, err error) error {
 
 // Commit is a step that runs a handler of the session. The handler's changes and the step's outcome are one Write, so
 // the handler takes effect once in all attempts. An error with the application's own code is the handler's answer, and
-// is not retried. The outcome is nil if TakePage has returned it.
+// is not retried. A refusal by Baton holds the task. The outcome is nil if TakePage has returned it.
 func (s *Steps) Commit(key, method string, payload []byte) (json.RawMessage, error) {
 	answers, err := s.Begin([]string{key})
 	if err != nil {
@@ -403,11 +409,15 @@ func (s *Steps) Commit(key, method string, payload []byte) (json.RawMessage, err
 	}
 	report := s.newReport(key, handler.Outcome{}, true)
 	reply, err := s.callHandler(report, method, payload)
-	switch {
-	case wire.CodeOf(err) == wire.Code_APPLICATION_ERROR:
+	switch code := wire.CodeOf(err); {
+	case code == wire.Code_APPLICATION_ERROR && !needsOtherCode(err):
 		return s.End(key, nil, handler.PermanentError{Err: err})
-	case err != nil:
+	case code == wire.Code_HANDLER_ERROR, code == wire.Code_HANDLER_PANIC, code == wire.Code_HANDLER_TIMEOUT:
 		return s.End(key, nil, err)
+	case code == wire.Code_APP_CRASHED:
+		return nil, s.abort(LostError{Err: err})
+	case err != nil:
+		return nil, s.abort(holdf("Baton cannot commit %s: %v", describeKey(key), err))
 	case len(reply) == 0 || reply[0] == 0: // see handler.Tx.CommitStep
 		s.reporter.cancel(errSuperseded)
 		return nil, errSuperseded
@@ -447,7 +457,7 @@ func (s *Steps) Wait(key string, timeout time.Duration) (json.RawMessage, error)
 		return s.replay.takeOutcome(key), nil
 	}
 	if timeout > wire.AlarmDelayMax {
-		return nil, s.refuse(misusef("%s has a timeout of %v, but a wait lasts at most ten years", describeKey(key), timeout))
+		return nil, s.end(misusef("%s has a timeout of %v, but a wait lasts at most ten years", describeKey(key), timeout))
 	}
 	return nil, s.end(waiting{key, timeout})
 }

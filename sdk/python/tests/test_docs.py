@@ -16,11 +16,18 @@ ROOT = Path(__file__).parents[3]
 
 #: The module with the reader's own code, which the guide to workflows imports.
 SERVICES = """
-class Bank:
-    async def charge(self, cents: int, key: str) -> str:
-        return "receipt"
+from pydantic import BaseModel
 
-    async def refund(self, receipt: str, key: str) -> None: ...
+
+class Receipt(BaseModel):
+    declined: bool = False
+
+
+class Bank:
+    async def charge(self, cents: int, key: str) -> Receipt:
+        return Receipt()
+
+    async def refund(self, receipt: Receipt, key: str) -> None: ...
 
 
 class Depot:

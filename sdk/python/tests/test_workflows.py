@@ -71,8 +71,8 @@ class Flow:
         await self.session.run_tasks()
         return self
 
-    async def resolve(self, wait, value):
-        await self.call(lambda tx: tx.resolve(self.task, wait, value))
+    async def resolve(self, wait, value, **options):
+        await self.call(lambda tx: tx.resolve(self.task, wait, value, **options))
         await self.session.run_tasks()
 
     async def steps(self):
@@ -185,7 +185,9 @@ async def test_each_sender_is_told_what_the_task_sees():
     flow = Flow(checkout)
     await assert_too_late(flow, "first")
     await flow.start()
-    await flow.resolve("early", 0)
+    with pytest.raises(baton.BatonError, match="other_wait.*early=True"):
+        await flow.resolve("early", 1)
+    await flow.resolve("early", 0, early=True)
     await assert_too_late(flow, "early")
     await flow.resolve("first", False)
     await assert_too_late(flow, "first")
@@ -266,6 +268,11 @@ async def repeat_a_name(t, run):
     await t.step("a", run)
 
 
+async def commit_an_invalid_input(t, run):
+    with suppress(Exception):
+        await t.commit("a", pay, object())
+
+
 async def read_outside(t, run):
     await t.state()
 
@@ -286,6 +293,7 @@ async def emit_in_a_group(t, run):
         (wait_for_a_step, 'the step "a"'),
         (time_out_a_step, 'before the step "a" had ended'),
         (time_out_a_wait, 'before the wait "a" had ended'),
+        (commit_an_invalid_input, "invalid argument"),
         (nest, "cannot be nested"),
         (repeat_a_name, 'the name "a" twice'),
         (read_outside, 'await t.step("load"'),
@@ -299,8 +307,7 @@ async def test_misuse_fails_in_the_first_run(misuse, advice, ran):
         await t.step("next", ran.step("next"))
 
     flow = await Flow(checkout).start()
-    assert flow.outcome.error.code == "step_misuse"
-    assert advice in flow.outcome.error.message
+    assert advice in flow.hold
     assert (ran, flow.session.state.paid, flow.session.pushes) == (["task"], [], [])
 
 
@@ -315,16 +322,17 @@ async def test_timeout_that_does_not_expire_changes_nothing():
 
 
 @pytest.mark.parametrize("is_last", [False, True])
-async def test_forgotten_await_ends_the_task_before_its_next_step(is_last, ran):
+async def test_forgotten_await_holds_the_task_before_its_next_step(is_last, ran):
     async def checkout(t):
         ran.append("task")
+        await t.step("first", lambda step: 1)
         t.step("charge", ran.step("charge"))
         if not is_last:
             with suppress(Exception):
                 await t.step("ship", ran.step("ship"))
 
     flow = await Flow(checkout).start()
-    assert flow.outcome.error == baton.Error("handler_error", "step() was not awaited: write `await` before it")
+    assert "step() was not awaited: write `await` before it" in flow.hold
     assert ran == ["task"]
 
 
@@ -381,8 +389,8 @@ async def test_errors_are_the_same_after_a_deploy_and_end_the_task(ran, caplog):
         (baton.AppError, "handler_error", "CancelledError"),
         (baton.AppError, "negative", "cannot pay less than nothing"),
     ]
-    assert seen == [expected] * 3  # the first run, and the two attempts of the group
-    assert Counter(ran) == {"own": 1, "other": 2, "cancelled": 2, "fine": 1, "last": 2}
+    assert seen == [expected] * 2
+    assert Counter(ran) == {"own": 1, "other": 2, "cancelled": 2, "fine": 1, "last": 1}
     assert flow.outcome.error == flow.journal["last"].error == baton.Error("sold_out", "no tea")
     assert flow.session.state.paid == []
     assert "OSError: no connection" in caplog.text
@@ -400,12 +408,13 @@ async def test_errors_are_the_same_after_a_deploy_and_end_the_task(ran, caplog):
     ],
     ids=lambda value: type(value).__name__,
 )
-async def test_result_that_would_not_come_back_fails_its_step_once(value, code, ran):
+async def test_result_that_would_not_come_back_holds_the_task(value, code, ran):
     async def checkout(t):
-        await t.step("a", ran.step("a", value))
+        with suppress(Exception):
+            await t.step("a", ran.step("a", value))
 
     flow = await Flow(checkout).start()
-    assert (flow.outcome.error.code, flow.journal["a"].error.code, ran) == (code, code, ["a"])
+    assert (code in flow.hold, ran) == (True, ["a"])
 
 
 @pytest.mark.parametrize("interrupts", ["wait", "retry"])
@@ -656,27 +665,13 @@ async def test_replay_of_a_long_journal_needs_one_round_trip_for_each_page():
     assert list(flow.journal) == [*(f"part-{n}" for n in range(35)), "pause"]
 
 
-async def test_full_journal_ends_the_task():
+async def test_full_journal_holds_the_task():
     async def checkout(t):
         for n in range(20):
             with suppress(Exception):
                 await t.step(f"part-{n}", lambda step: "x" * 1_000_000)
 
-    order = baton.SessionType("order", ttl=DAY)
-    order.task(checkout)
-
-    @order.call
-    async def start(tx):
-        tx.start_task(checkout)
-
-    @order.done(checkout)
-    async def done(tx, outcome):
-        tx.push("error", outcome.error.code)
-
-    session = TestSession(order)
-    await session.call(start)
-    await session.run_tasks()
-    assert session.pushes[-1].value == "too_many_items"
+    assert "at most 4096 steps" in (await Flow(checkout).start()).hold
 
 
 def test_end_of_the_event_loop_is_neither_a_result_of_a_step_nor_a_misuse():

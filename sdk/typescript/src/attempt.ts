@@ -75,11 +75,11 @@ function createContext(
     stream: id => ({ send: (message, checkpoint) => report('send', encodeSend(id, message, checkpoint)) }),
     state: () =>
       channel.read({ state: true }, page => ({ ...type.shape.createObject(new Draft(toState(page.state ?? {}))) })),
-    step: (name, run) => workflow.step(name, run),
-    all: steps => workflow.all(steps),
-    commit: (name, call, input) => workflow.commit(name, encodeCall(type, call, input)),
-    waitFor: (name, options) => workflow.waitFor(name, options?.timeoutMs),
-    sleep: (name, ms) => workflow.sleep(name, ms),
+    step: (name, run) => workflow.begin(() => workflow.step(name, run)),
+    all: steps => workflow.begin(() => workflow.all(steps)),
+    commit: (name, call, input) => workflow.begin(() => workflow.commit(name, encodeCall(type, call, input))),
+    waitFor: (name, options) => workflow.begin(() => workflow.waitFor(name, options?.timeoutMs)),
+    sleep: (name, ms) => workflow.begin(() => workflow.sleep(name, ms)),
     hasReached: name => message.reached?.includes(name) ?? false,
   }
   addCollections(context, type.collections, channel)
@@ -103,7 +103,8 @@ export async function runAttempt(
   const workflow = new Workflow(message, requests, cancellation, onException)
   let result: unknown
   try {
-    result = await task(createContext(type, message, cancellation.signal, requests, workflow), inputOf(message))
+    const context = createContext(type, message, cancellation.signal, requests, workflow)
+    result = await Promise.race([workflow.refused, task(context, inputOf(message))])
   } finally {
     workflow.end()
     await requests.end()
@@ -111,6 +112,8 @@ export async function runAttempt(
   try {
     return encodeValue(result, "the task's result")
   } catch (cause) {
-    throw cause instanceof AppError ? cause : new PermanentError((cause as Error).message, { cause })
+    if (cause instanceof AppError) throw cause
+    const { message } = cause as Error
+    throw new PermanentError(message, { cause: new InvalidValueError(message) })
   }
 }

@@ -283,9 +283,10 @@ export interface TxMembers<S, D extends Declared = Undeclared>
   /**
    * Wakes `task` from its `waitFor` or `sleep` named `wait`. `waitFor` returns `value`, which has up to 1008 KiB and is
    * null by default. The task need not be waiting yet. The request fails with `wait_ended` if the wait was already
-   * resolved or has timed out, or if the task is not running. The handler cannot catch that error.
+   * resolved or has timed out, or if the task is not running. While the task is in another wait, it fails with
+   * `other_wait`, unless `early` is set. The handler cannot catch these errors.
    */
-  resolve(task: NameIn<D['tasks']>, wait: string, value?: unknown, options?: Keyed): void
+  resolve(task: NameIn<D['tasks']>, wait: string, value?: unknown, options?: Keyed & { early?: boolean }): void
   /**
    * Returns the open stream with this id, or undefined. If the session type declares several streams, check the
    * result's `name` to narrow its TypeScript type.
@@ -399,12 +400,12 @@ export interface TaskMembers<Checkpoint, S, Outgoing = any> {
    * wait, a crash or a deploy, it gets the same result, and `run` is not called. The result is JSON of up to 1008 KiB,
    * or undefined. The name has 1 to 256 bytes, and differs from those of the task's other steps and waits.
    *
-   * `run` is called at least once. The task's `attempts`, `backoffMs` and `timeoutMs` apply to each step. After the
-   * last attempt, the step rejects with an AppError that has only the code and the message of the error. If it is not
-   * caught, that error ends the task without a retry.
+   * `run` is called at least once. The task's `backoffMs` and `timeoutMs` apply to each step. It is retried until it
+   * succeeds, throws a PermanentError or an AppError, or has used the `attempts` that you have set. The step then rejects
+   * with an AppError that has only the code and the message of the error. If it is not caught, that error ends the task.
    *
    * Await each step or wait before you begin the next. Until the task's last step or wait has ended, read the session
-   * and use `call` and `emit` only inside steps. Otherwise the task ends with `step_misuse`. If the attempt ends during
+   * and use `call` and `emit` only inside steps. Otherwise the task is held. If the attempt ends during
    * the step, for example to be retried, the promise never settles.
    */
   step<Result>(name: string, run: StepFunction<Result>): Promise<Awaited<Result>>

@@ -35,7 +35,8 @@ export interface TaskOptions<Result, Done = Tx<any>> {
    */
   done?: (tx: Done, outcome: TaskOutcome<Result>) => unknown
   /**
-   * The maximum number of attempts of the task, or of each step in a workflow. The default is 5. Even with 1, the task
+   * The maximum number of attempts of the task, or of each step in a workflow. The default is 5, and for a step
+   * there is no limit. Even with 1, the task
    * runs again if its app crashes or disconnects.
    */
   attempts?: number

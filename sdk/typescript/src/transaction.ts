@@ -220,10 +220,14 @@ export class Transaction implements TxMembers<object> {
     return running !== undefined
   }
 
-  resolve(task: string, wait: string, value?: unknown, options?: Keyed): void {
+  resolve(task: string, wait: string, value?: unknown, options?: Keyed & { early?: boolean }): void {
     if (!this.#type.tasks.has(task)) throw new TypeError(`no task "${task}": add it to tasks`)
     checkStepName(wait)
-    const resolve = withMember({ task, wait }, 'value', encode(value, "the wait's value") ?? 'null')
+    const resolve = withMember(
+      { task, wait, early: options?.early },
+      'value',
+      encode(value, "the wait's value") ?? 'null',
+    )
     this.#add('tasks', withMember({ key: keyOf(options) }, 'resolve', resolve))
   }
 

@@ -6,7 +6,7 @@ import type { NamedStep, StepFunction } from './context.js'
 import { AppError, toFailure } from './errors.js'
 import { keyOfName, stepPrefix, waitPrefix } from './journal.js'
 import type { JournalEntry, StepsReply, TaskMessage } from './protocol.js'
-import { InvalidValueError, isRefusal } from './refusals.js'
+import { InvalidValueError } from './refusals.js'
 import { runHasEnded } from './strays.js'
 import { encodeValue, type TaskRequests } from './task-requests.js'
 
@@ -31,7 +31,10 @@ export class Workflow {
    * parallel, it is the first of them.
    */
   #present: string | undefined
-  #hasOverlap = false
+  #isMisused = false
+  #refuse!: (error: AppError) => void
+  /** Rejects when an argument of a step or a wait is refused. That error replaces the result of the task. */
+  readonly refused = new Promise<never>((_, reject) => (this.#refuse = reject))
 
   /** `onException` is called with the step's name and the error whenever a step's function throws. */
   constructor(
@@ -44,6 +47,18 @@ export class Workflow {
     this.resume = task.checkpoint
     this.#outcomes = new Map(Object.entries(task.finished ?? {}))
     this.#usesSteps = this.#outcomes.size > 0
+    this.refused.catch(() => {}) // the task may have ended before
+  }
+
+  /** Begins a step or a wait. If its arguments are refused, the attempt ends, so that no `catch` compensates for that. */
+  begin<T>(request: () => Promise<T>): Promise<T> {
+    try {
+      return request()
+    } catch (thrown) {
+      this.#isMisused = true
+      this.#refuse(new AppError('step_misuse', `a step has an invalid argument: ${toFailure(thrown).message}`))
+      return new Promise(() => {})
+    }
   }
 
   step(name: string, run: StepFunction): Promise<any> {
@@ -102,7 +117,7 @@ export class Workflow {
   }
 
   get #isOver(): boolean {
-    return this.#hasOverlap || this.cancellation.cancelled
+    return this.#isMisused || this.cancellation.cancelled
   }
 
   #checkNotOver(): void {
@@ -215,7 +230,7 @@ export class Workflow {
    */
   #noteOverlap(second: string): boolean {
     if (this.#isOver) return false
-    this.#hasOverlap = true
+    this.#isMisused = true
     this.requests.notes.overlap = [this.#present!, second]
     return true
   }
@@ -240,11 +255,11 @@ function encodeResult(key: string, result: unknown): string {
   try {
     return encodeValue(result, `the result of the step "${key.slice(stepPrefix.length)}"`)
   } catch (cause) {
-    throw isRefusal(cause) ? new AppError(cause.code, cause.message, { cause }) : cause
+    throw cause instanceof AppError ? cause : new AppError('bad_payload', toFailure(cause).message, { cause })
   }
 }
 
-/** Returns the result of a step, or throws its error. The error is permanent, because the step has no attempts left. */
+/** Returns the result of a step, or throws its error. The error is permanent, because the step has ended. */
 function resultOf({ value, error }: JournalEntry): unknown {
   if (error) throw runHasEnded(new AppError(error.code, error.message, { permanent: true }))
   return value

@@ -22,7 +22,7 @@ function typeWith(flow, options) {
     state: { count: 0, ends: [], steps: {} },
     calls: {
       start: (tx, key) => tx.startTask('flow', undefined, { key }),
-      answer: (tx, [wait, value, key]) => tx.resolve('flow', wait, value, { key }),
+      answer: (tx, [wait, value, key, early]) => tx.resolve('flow', wait, value, { key, early }),
       async restart(tx, value) {
         tx.cancelTask('flow')
         const former = await tx.steps('flow')
@@ -74,6 +74,14 @@ async function runToEnd(t, flow, options) {
   await session.runTasks()
   assert.deepEqual(session.tasks, [])
   return session.state.ends[0]
+}
+
+/** Runs a task that does not end, and resolves to the reason why it is held. */
+async function runToHold(t, flow, options) {
+  const { session } = await start(t, flow, options)
+  await session.runTasks()
+  assert.deepEqual(session.state.ends, [], String(flow))
+  return session.tasks[0].held
 }
 
 test('a workflow runs each step and each commit once', async t => {
@@ -138,7 +146,7 @@ test('each sender of an answer is told what the task sees', async t => {
   await isRefused('other', 'after the end')
 })
 
-test('misuse ends the task in its first run, and shows the right code', async t => {
+test('misuse holds the task in its first run, and shows the right code', async t => {
   const never = () => assert.fail('this step must not run')
   const misuses = [
     [/"b" began before the step "a".*t\.all\(\[\[/, t => Promise.race([t.step('a', never), t.step('b', never)])],
@@ -163,8 +171,7 @@ test('misuse ends the task in its first run, and shows the right code', async t 
     let runs = 0
     const { session } = await start(t, t => (runs++, flow(t)))
     await session.runTasks()
-    assert.equal(session.state.ends[0]?.code, 'step_misuse', String(flow))
-    assert.match(session.state.ends[0].message, message)
+    assert.match(session.tasks[0]?.held, message, String(flow))
     assert.deepEqual([runs, session.state.count], [1, 0], String(flow))
   }
 })
@@ -175,11 +182,13 @@ test('a loop that repeats a replayed name is refused', async t => {
   })
   await session.runTasks()
   await session.advance(1)
-  assert.match(session.state.ends[0].message, /"tick" twice/)
+  assert.match(session.tasks[0].held, /"tick" twice/)
 })
 
-test('invalid arguments end the task without a retry', async t => {
+test('invalid arguments hold the task, and reach no catch', async t => {
   const mistakes = [
+    [/contains a Date/, t => t.commit('a', 'add', [new Date()])],
+    [/no call "missing"/, t => t.commit('a', 'missing')],
     [/needs a timeout in milliseconds, not undefined/, t => t.waitFor('a')],
     [/needs a timeout in milliseconds, not NaN/, t => t.waitFor('a', { timeoutMs: NaN })],
     [/needs a number of milliseconds, not Infinity/, t => t.sleep('a', Infinity)],
@@ -189,7 +198,8 @@ test('invalid arguments end the task without a retry', async t => {
   ]
   for (const [message, flow] of mistakes) {
     let runs = 0
-    assert.match((await runToEnd(t, t => (runs++, flow(t)))).message, message)
+    const attempt = async t => (runs++, flow(t))
+    assert.match(await runToHold(t, t => attempt(t).catch(() => runs++)), message)
     assert.equal(runs, 1)
   }
 })
@@ -216,10 +226,7 @@ test("a step's error is the same in the first run and in a replay", async t => {
   }
   const failures = {
     retried: () => Promise.reject(new BankError('down')),
-    coded: () => Promise.reject(new AppError('declined', 'no funds', { permanent: true })),
-    date: () => ({ at: new Date() }),
-    instance: () => new BankError(),
-    large: () => 'x'.repeat(2 << 20),
+    coded: () => Promise.reject(new AppError('declined', 'no funds')),
   }
   const runs = []
   const seen = []
@@ -235,14 +242,13 @@ test("a step's error is the same in the first run and in a replay", async t => {
   await session.runTasks()
   await deploy(flow)
   await session.advance(dayMs)
-  assert.deepEqual(runs, ['retried', 'retried', 'coded', 'date', 'instance', 'large'])
+  assert.deepEqual(runs, ['retried', 'retried', 'coded'])
   assert.deepEqual(seen[1], seen[0])
   assert.ok(seen[0].every(error => error.constructor === AppError))
   assert.deepEqual(
     seen[0].map(error => error.code),
-    ['handler_error', 'declined', 'bad_payload', 'bad_payload', 'value_too_large', 'sold_out'],
+    ['handler_error', 'declined', 'sold_out'],
   )
-  assert.match(seen[0][2].message, /^the result of the step "date" is not JSON: at \.at it contains a Date/)
   assert.deepEqual(session.state.steps.coded, { ok: false, error: { code: 'declined', message: 'no funds' } })
   assert.equal(session.state.count, 0)
 })
@@ -251,6 +257,39 @@ test("a step's error that the task does not catch ends it without a retry", asyn
   let runs = 0
   const error = await runToEnd(t, t => (runs++, t.step('a', () => Promise.reject(new PermanentError('a bug')))))
   assert.deepEqual([error, runs], [{ code: 'handler_error', message: 'a bug' }, 1])
+})
+
+test('trouble holds a workflow, and reaches no catch', async t => {
+  const troubles = [
+    [/the step "b" fails: .*down/, 5, () => Promise.reject(new Error('down'))],
+    [/the result of the step "b" is not JSON: at \.at it contains a Date/, 1, () => ({ at: new Date() })],
+    [/is not JSON/, 1, () => new Error()],
+    [/value_too_large/, 1, () => 'x'.repeat(2 << 20)],
+    [/wrapped/, 1, () => Promise.reject(new PermanentError('wrapped', { cause: new AppError('bad_key') }))],
+  ]
+  for (const [reason, wantedRuns, run] of troubles) {
+    let runs = 0
+    assert.match(await runToHold(t, t => t.step('b', () => (runs++, run())).catch(() => {})), reason)
+    assert.equal(runs, wantedRuns)
+  }
+  for (const rest of [() => assert.fail(), () => new Date()])
+    assert.match(await runToHold(t, t => t.step('a', () => {}).then(rest), { attempts: 1 }), /outside the steps/)
+})
+
+test('a step that keeps killing its app holds the task', async t => {
+  const { session } = await start(t, t => t.step('a', () => session.crash()).catch(() => {}))
+  await session.runTasks()
+  assert.match(session.tasks[0].held, /"a" keeps killing its app/)
+})
+
+test('an answer for another wait must say that it may be early', async t => {
+  const { session } = await start(t, async t => [await t.waitFor('a', day), await t.waitFor('b', day)])
+  await session.runTasks()
+  await assert.rejects(session.call('answer', ['b', 0]), { code: 'other_wait', message: /early: true/ })
+  await session.call('answer', ['b', 2, '', true])
+  await session.call('answer', ['a', 1])
+  await session.runTasks()
+  assert.deepEqual(session.state.ends, [[1, 2]])
 })
 
 test('a failed step that nobody awaits causes no unhandled rejection', async t => {
@@ -529,11 +568,11 @@ test('a replay takes one request for each further page', async t => {
   )
 })
 
-test('a full journal ends the task', async t => {
-  const error = await runToEnd(t, async t => {
+test('a full journal holds the task', async t => {
+  const reason = await runToHold(t, async t => {
     for (let i = 0; ; i++) await t.step(`step ${i}`, () => 'x'.repeat(1_000_000)).catch(() => {})
   })
-  assert.equal(error.code, 'too_many_items')
+  assert.match(reason, /at most 4096 steps/)
 })
 
 test('a collection cannot hide a method of workflows', () => {

@@ -355,17 +355,19 @@ class Tx(View[S]):
         ]
         return len(others) < len(tasks)
 
-    def resolve(self, task: Function | str, wait: str, value: object, *, key: str = "") -> None:
+    def resolve(self, task: Function | str, wait: str, value: object, *, key: str = "", early: bool = False) -> None:
         """Ends a task's `wait_for` or `sleep` with a value of up to 1008 KiB. The task need not be waiting yet.
 
         The request fails with `wait_ended`, after the handler has returned, if the wait has a value or has timed out,
-        or if the task has ended or was not started.
+        or if the task has ended or was not started. While the task is in another wait, it fails with `other_wait`,
+        unless `early` is set.
         """
         self._ledger.check_sent(value, "value")
         entry = {
             "task": _name_of(task),
             "wait": check_step_name(wait),
             "value": dump_input(value, "value", reveals=False),
+            "early": early,
         }
         self._add(b"tasks", encode_plain({"key": key, "resolve": entry}))
 
@@ -474,7 +476,7 @@ class Task(Reader, Generic[S]):
 
     A task with steps and waits is a workflow. It awaits one step, group or wait at a time, in its own asyncio task, and
     each has its own name of 1 to 256 bytes. Before the last of them, it reads, calls and emits only inside steps.
-    Otherwise it ends with `step_misuse`. A wait and the retry of a step cancel the attempt, too. The task then runs
+    Otherwise it is held. A wait and the retry of a step cancel the attempt, too. The task then runs
     again from its start, and gets the recorded outcomes.
     """
 
@@ -548,9 +550,10 @@ class Task(Reader, Generic[S]):
         """Calls a function at least once, and returns its result when that is committed. Later runs get the same result.
 
         The result has up to 1008 KiB, and is stored by the function's return annotation. Without one, as for a lambda,
-        it must be dicts, lists and scalars. A result that would not come back the same fails the step without a retry.
+        it must be dicts, lists and scalars. A result that would not come back the same holds the task.
 
-        If the step's last attempt fails, it raises an AppError with the code and the text of that exception. That error
+        The step is retried until it succeeds, raises a PermanentError or an AppError, or has used the `attempts` that you
+        have set. It then raises an AppError with the code and the text of that exception. That error
         is recorded too, and ends the task unless the task catches it.
         """
         return self._exchange.expect_await("step()", lambda: self._step(name, run))
@@ -603,12 +606,13 @@ class Task(Reader, Generic[S]):
 
     async def _commit(self, name: str, call: Function | str, input: object) -> Any:
         return await self._workflow.commit(
-            name, self._encode_call(call, input), lambda reply: _decode_reply(call, reply)
+            name, lambda: self._encode_call(call, input), lambda reply: _decode_reply(call, reply)
         )
 
     async def _wait(self, name: str, seconds: float, annotation: Any) -> Any:
-        if not isinstance(seconds, (int, float)) or not math.isfinite(seconds):
-            raise InvalidValueError(f"a wait lasts a finite number of seconds, not {seconds!r}")
+        with self._workflow.checking_arguments():
+            if not isinstance(seconds, (int, float)) or not math.isfinite(seconds):
+                raise InvalidValueError(f"a wait lasts a finite number of seconds, not {seconds!r}")
         return await self._workflow.wait(name, _milliseconds(seconds) or 0, annotation)
 
     async def _sleep(self, name: str, seconds: float) -> None:

@@ -132,7 +132,7 @@ async def run_attempt(definition: Definition, task: Message, exchange: Exchange)
         ledger.check_sent(result, "result")
         reply = check_size("the result of a task", handler.reply.encode(result))
     except (RuntimeError, ValueError) as error:
-        raise PermanentError(str(error)) from error
+        raise PermanentError(str(error)) from InvalidValueError(str(error))  # the cause tells the node who refuses
     return b'{"type":"result","id":%d,"reply":%b}' % (exchange.id, reply)
 
 

@@ -14,7 +14,7 @@ from ._errors import InvalidTypeError
 from ._exchange import Exchange
 from ._handlers import Error
 from ._json import encode_plain
-from ._protocol import AppError, Message, PermanentError, check_size, error_of
+from ._protocol import AppError, Message, check_size, error_of
 from ._tracebacks import log_failure
 from ._unknown import Ledger
 
@@ -99,10 +99,19 @@ class Workflow:
             if self._current and not self._is_loop_ending():
                 self._exchange.next_fields["overlap"] = self._overlap or [self._current, ""]
 
+    @contextmanager
+    def checking_arguments(self) -> Iterator[None]:
+        """Ends the attempt if an argument of a step or a wait is refused, so that no `except` compensates for that."""
+        try:
+            yield
+        except Exception as error:
+            self._fail(AppError("step_misuse", f"a step has an invalid argument: {error_of(error)['message']}"))
+
     async def run_steps(self, steps: Mapping[str, StepFunction]) -> list[Any]:
         """Returns the results of one step or of a group, in order."""
-        functions = {_key_of("step", name): function for name, function in steps.items()}
-        codecs = {key: _codec_of(_return_type(function)) for key, function in functions.items()}
+        with self.checking_arguments():
+            functions = {_key_of("step", name): function for name, function in steps.items()}
+            codecs = {key: _codec_of(_return_type(function)) for key, function in functions.items()}
         if not functions:
             return []
         keys = list(functions)
@@ -113,9 +122,11 @@ class Workflow:
                 self._reset_progress()
         return await self._end({key: self._decoder_of(codec) for key, codec in codecs.items()})
 
-    async def commit(self, name: str, call: bytes, decode: Decode) -> Any:
-        """Returns the reply of a handler. `call` has the JSON members that name the handler and its input."""
-        key = _key_of("step", name)
+    async def commit(self, name: str, encode_call: Callable[[], bytes], decode: Decode) -> Any:
+        """Returns the reply of a handler. `encode_call` returns the JSON members that name the handler and its input."""
+        with self.checking_arguments():
+            key = _key_of("step", name)
+            call = encode_call()
         if await self._begin([key]):
             await self._ask(b"commit", b'"step":%b,%b' % (encode_plain(key), call))
             if "order" not in self._finished[key]:  # otherwise the outcome is that of an earlier attempt
@@ -124,8 +135,9 @@ class Workflow:
 
     async def wait(self, name: str, timeout_ms: int, annotation: Any) -> Any:
         """Returns the value of a wait, or None after its timeout."""
-        key = _key_of("wait", name)
-        decode = self._decoder_of(_codec_of(annotation))
+        with self.checking_arguments():
+            key = _key_of("wait", name)
+            decode = self._decoder_of(_codec_of(annotation))
         if await self._begin([key]):
             await self._ask(b"wait", b'"step":%b,"timeout_ms":%d' % (encode_plain(key), timeout_ms))
         return (await self._end({key: lambda value: None if value is None else decode(value)}))[0]
@@ -164,7 +176,7 @@ class Workflow:
         try:
             self._exchange.check_awaited()
         except RuntimeError as error:
-            self._fail(PermanentError(str(error)))
+            self._fail(AppError("step_misuse", str(error), permanent=True))
 
     async def _end(self, decoders: dict[str, Decode]) -> list[Any]:
         """Ends a request whose outcomes have arrived. Returns their values, or raises the first of their errors."""

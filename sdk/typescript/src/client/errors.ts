@@ -61,7 +61,7 @@ const codes: Record<number, string> = {
   381: 'too_many_keys',
   400: 'no_app app_crashed',
   420: 'collections_full too_many_items',
-  440: 'step_misuse wait_ended task_held',
+  440: 'step_misuse wait_ended task_held other_wait',
   460: 'upgrade_not_final',
 }
 const names = new Map(

@@ -1,0 +1,109 @@
+package application
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+func TestWorkflowOutlastsTrouble(t *testing.T) {
+	panics := func(*handlers.TaskCtx) (string, error) { panic("a bug") }
+	commits := func(method string, input any) code {
+		return caught(func(t *handlers.TaskCtx) (string, error) {
+			return handlers.Commit(t, "b", baton.Method[any, string](method), input)
+		})
+	}
+	for name, trouble := range map[string]func(*workflow) code{
+		"a step fails": func(f *workflow) code { return caught(f.stepWith("b", fails(errors.New("down")))) },
+		"a step hangs": func(f *workflow) code { return caught(f.stepWith("b", takes(day))) },
+		"a commit fails": func(f *workflow) code {
+			return caught(f.commit("b", func(*handlers.Tx) error { return errors.New("a bug") }))
+		},
+		"a commit has no handler":           func(*workflow) code { return commits("missing", 1) },
+		"a commit's input cannot be read":   func(*workflow) code { return commits(runAction.Name(), []int{1}) },
+		"a commit's input cannot be stored": func(*workflow) code { return commits(runAction.Name(), "\xff") },
+		"a bug outside the steps":           func(*workflow) code { return panics },
+		"a wrapped refusal":                 func(*workflow) code { return fails(handlers.Permanent(&baton.Error{Code: baton.CodeBadPayload})) },
+		"the task's result is too large":    func(*workflow) code { return returns(strings.Repeat("x", wire.ValueBytesMax)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorkflow(t, func(t *testing.T, f *workflow) {
+				f.start(f.step("a"), trouble(f))
+				f.Advance(10 * time.Minute)
+				for range 20 { // it is listed during its attempts too
+					f.Advance(30 * time.Second)
+					f.wantKept("s", 1)
+				}
+				f.deploy(f.step("a"), f.step("b"), wait("gate"))
+				f.Advance(6 * time.Minute)
+				f.wantKept("s", 0)
+				f.resolve("gate", "go")
+				f.wantResults("a b go")
+			}, handlers.TaskTimeout(time.Minute))
+		})
+	}
+}
+
+func TestWorkflowGetsThePermanentErrorOfACommit(t *testing.T) {
+	runWorkflow(t, func(t *testing.T, f *workflow) {
+		f.start(f.commit("a", func(*handlers.Tx) error { return handlers.Permanent(errors.New("no")) }))
+		f.wantResults("handler_error")
+	})
+}
+
+func TestWorkflowNeitherRepeatsNorCompensatesAStepWithoutAResult(t *testing.T) {
+	for name, result := range map[string]string{"invalid": "\xff", "too large": strings.Repeat("x", wire.ValueBytesMax)} {
+		t.Run(name, func(t *testing.T) {
+			runWorkflow(t, func(t *testing.T, f *workflow) {
+				f.start(caught(f.group(takes(day), returns(result))), f.step("refund"))
+				f.Advance(day)
+				f.CrashOwner("s")
+				f.wantHeld()
+				f.wantEffects("left", "right")
+				f.deploy(f.group(returns("a"), returns("b")))
+				f.retry("s")
+				f.wantResults("a+b")
+			}, handlers.TaskAttempts(2))
+		})
+	}
+}
+
+func TestWorkflowStopsAtAStepThatKeepsKillingItsNode(t *testing.T) {
+	runWorkflow(t, func(t *testing.T, f *workflow) {
+		f.start(caught(f.stepWith("a", takes(time.Minute))))
+		for range 5 {
+			f.CrashOwner("s")
+			f.Advance(5 * time.Second)
+		}
+		f.Advance(day)
+		f.wantHeld()
+		f.wantEffects("a", "a", "a", "a", "a")
+		f.retry("s")
+		f.wantResults("")
+	})
+}
+
+// The journal is still empty then. A node's first workflow reports that it begins a step, and its later ones need not.
+func TestWorkflowThatIsLostInItsFirstStepOutlastsABug(t *testing.T) {
+	for _, isFirstOfNode := range []bool{true, false} {
+		runWorkflow(t, func(t *testing.T, f *workflow) {
+			f.start(f.stepWith("charge", takes(time.Minute)))
+			if !isFirstOfNode {
+				clear(f.keys)
+				f.do(f.s, func(tx *handlers.Tx) error {
+					f.task.Cancel(tx)
+					return f.task.Start(tx, none{})
+				})
+			}
+			f.deploy(fails(errors.New("a bug")))
+			f.CrashOwner("s")
+			f.Advance(time.Hour)
+			f.wantHeld()
+		})
+	}
+}
