@@ -5616,7 +5616,9 @@ type TimerState struct {
 	Waiting           string      `protobuf:"bytes,17,opt,name=waiting,proto3" json:"waiting,omitempty"` // the key in the journal of the wait that times out when the timer is due
 	// Set if the task was in its wait when the cluster was restored. The first jump of log time after the restore is still
 	// to be added to the wait's deadline.
-	SpansRestore  bool `protobuf:"varint,18,opt,name=spans_restore,json=spansRestore,proto3" json:"spans_restore,omitempty"`
+	SpansRestore bool `protobuf:"varint,18,opt,name=spans_restore,json=spansRestore,proto3" json:"spans_restore,omitempty"`
+	// Set if an attempt may have begun a step. The journal does not show that if the attempt is lost in its first step.
+	MayHaveSteps  bool `protobuf:"varint,200,opt,name=may_have_steps,json=mayHaveSteps,proto3" json:"may_have_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5747,6 +5749,13 @@ func (x *TimerState) GetWaiting() string {
 func (x *TimerState) GetSpansRestore() bool {
 	if x != nil {
 		return x.SpansRestore
+	}
+	return false
+}
+
+func (x *TimerState) GetMayHaveSteps() bool {
+	if x != nil {
+		return x.MayHaveSteps
 	}
 	return false
 }
@@ -5897,6 +5906,7 @@ type TaskLosses struct {
 	Excused       uint32                 `protobuf:"varint,2,opt,name=excused,proto3" json:"excused,omitempty"`          // the attempts that do not count: some of count, broken links, and those before a new checkpoint
 	RanUs         uint64                 `protobuf:"varint,3,opt,name=ran_us,json=ranUs,proto3" json:"ran_us,omitempty"` // how long the last of them had run
 	Alike         uint32                 `protobuf:"varint,4,opt,name=alike,proto3" json:"alike,omitempty"`              // how many in a row have run for as long as the one before
+	Nodes         uint32                 `protobuf:"varint,200,opt,name=nodes,proto3" json:"nodes,omitempty"`            // attempts of a workflow in a row that were lost with their node; they are not in count
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5954,17 +5964,28 @@ func (x *TaskLosses) GetAlike() uint32 {
 	return 0
 }
 
+func (x *TaskLosses) GetNodes() uint32 {
+	if x != nil {
+		return x.Nodes
+	}
+	return 0
+}
+
 // FailedWork is an alarm, a task's result or a returned message that neither its handler nor a hook has applied.
 // It waits for an operator. It also describes why a task is held; later then counts the task's further tries.
 type FailedWork struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cause         uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"`
-	Error         *Reply                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // of the handler's last run; for a message, the reason of its return
-	WallUs        int64                  `protobuf:"varint,3,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
-	Later         uint64                 `protobuf:"varint,4,opt,name=later,proto3" json:"later,omitempty"` // occurrences of a recurring alarm that have failed since, and are not kept
-	To            string                 `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`        // of a message that has returned
-	From          string                 `protobuf:"bytes,240,opt,name=from,proto3" json:"from,omitempty"`  // of a message that its receiver keeps, because its code could not read it
-	Method        string                 `protobuf:"bytes,6,opt,name=method,proto3" json:"method,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Cause  uint64                 `protobuf:"varint,1,opt,name=cause,proto3" json:"cause,omitempty"`
+	Error  *Reply                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // of the handler's last run; for a message, the reason of its return
+	WallUs int64                  `protobuf:"varint,3,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"`
+	Later  uint64                 `protobuf:"varint,4,opt,name=later,proto3" json:"later,omitempty"` // occurrences of a recurring alarm that have failed since, and are not kept
+	To     string                 `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`        // of a message that has returned
+	From   string                 `protobuf:"bytes,240,opt,name=from,proto3" json:"from,omitempty"`  // of a message that its receiver keeps, because its code could not read it
+	Method string                 `protobuf:"bytes,6,opt,name=method,proto3" json:"method,omitempty"`
+	// Set if the held task has got past its replay before it failed. It then stays held
+	// until it has passed the step.
+	PastReplay    bool `protobuf:"varint,200,opt,name=past_replay,json=pastReplay,proto3" json:"past_replay,omitempty"`
+	NeedsRetry    bool `protobuf:"varint,201,opt,name=needs_retry,json=needsRetry,proto3" json:"needs_retry,omitempty"` // the held task runs again only when an operator retries it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6041,6 +6062,20 @@ func (x *FailedWork) GetMethod() string {
 		return x.Method
 	}
 	return ""
+}
+
+func (x *FailedWork) GetPastReplay() bool {
+	if x != nil {
+		return x.PastReplay
+	}
+	return false
+}
+
+func (x *FailedWork) GetNeedsRetry() bool {
+	if x != nil {
+		return x.NeedsRetry
+	}
+	return false
 }
 
 // ResolveFailure is the payload of a node's call of ResolveMethod.
@@ -6227,6 +6262,7 @@ type StepReport struct {
 	LimitUs       uint64                 `protobuf:"varint,3,opt,name=limit_us,json=limitUs,proto3" json:"limit_us,omitempty"` // with advances or a new checkpoint, if the attempt goes on: when it now times out
 	Wait          string                 `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`                       // the key of a wait that begins; retry_us is its timeout
 	Hold          *FailedWork            `protobuf:"bytes,5,opt,name=hold,proto3" json:"hold,omitempty"`                       // why the task is held
+	Begins        bool                   `protobuf:"varint,200,opt,name=begins,proto3" json:"begins,omitempty"`                // the task begins its first step
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6289,6 +6325,13 @@ func (x *StepReport) GetHold() *FailedWork {
 		return x.Hold
 	}
 	return nil
+}
+
+func (x *StepReport) GetBegins() bool {
+	if x != nil {
+		return x.Begins
+	}
+	return false
 }
 
 // StreamSend is a message of a task for a stream's client.
@@ -18171,7 +18214,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"AttemptRef\x12*\n" +
 	"\x04task\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x04task\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xbd\x04\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xe4\x04\n" +
 	"\n" +
 	"TimerState\x12\x1a\n" +
 	"\bfailures\x18\x01 \x01(\rR\bfailures\x12.\n" +
@@ -18190,7 +18233,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vtraceparent\x18\x0f \x01(\tR\vtraceparent\x121\n" +
 	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x18\n" +
 	"\awaiting\x18\x11 \x01(\tR\awaiting\x12#\n" +
-	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\"\x82\x03\n" +
+	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\x12%\n" +
+	"\x0emay_have_steps\x18\xc8\x01 \x01(\bR\fmayHaveSteps\"\x82\x03\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1f\n" +
@@ -18207,13 +18251,14 @@ const file_wire_log_proto_rawDesc = "" +
 	" \x01(\bR\breleased\x12\x19\n" +
 	"\bhook_ran\x18\v \x01(\bR\ahookRan\x12\x17\n" +
 	"\x06parked\x18\xdc\x01 \x01(\bR\x06parked\x12\"\n" +
-	"\fparked_bytes\x18\xdd\x01 \x01(\x04R\vparkedBytes\"i\n" +
+	"\fparked_bytes\x18\xdd\x01 \x01(\x04R\vparkedBytes\"\x80\x01\n" +
 	"\n" +
 	"TaskLosses\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x18\n" +
 	"\aexcused\x18\x02 \x01(\rR\aexcused\x12\x15\n" +
 	"\x06ran_us\x18\x03 \x01(\x04R\x05ranUs\x12\x14\n" +
-	"\x05alike\x18\x04 \x01(\rR\x05alike\"\xba\x01\n" +
+	"\x05alike\x18\x04 \x01(\rR\x05alike\x12\x15\n" +
+	"\x05nodes\x18\xc8\x01 \x01(\rR\x05nodes\"\xfe\x01\n" +
 	"\n" +
 	"FailedWork\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\x04R\x05cause\x12*\n" +
@@ -18222,7 +18267,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05later\x18\x04 \x01(\x04R\x05later\x12\x0e\n" +
 	"\x02to\x18\x05 \x01(\tR\x02to\x12\x13\n" +
 	"\x04from\x18\xf0\x01 \x01(\tR\x04from\x12\x16\n" +
-	"\x06method\x18\x06 \x01(\tR\x06method\"\xc7\x01\n" +
+	"\x06method\x18\x06 \x01(\tR\x06method\x12 \n" +
+	"\vpast_replay\x18\xc8\x01 \x01(\bR\n" +
+	"pastReplay\x12 \n" +
+	"\vneeds_retry\x18\xc9\x01 \x01(\bR\n" +
+	"needsRetry\"\xc7\x01\n" +
 	"\x0eResolveFailure\x12,\n" +
 	"\x05timer\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x05timer\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\x04R\x05cause\x126\n" +
@@ -18246,14 +18295,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tpostponed\x18\t \x01(\bR\tpostponed\x12<\n" +
 	"\fstream_sends\x18\n" +
 	" \x03(\v2\x19.baton.wire.v1.StreamSendR\vstreamSends\x12/\n" +
-	"\x05steps\x18\v \x01(\v2\x19.baton.wire.v1.StepReportR\x05steps\"\xb9\x01\n" +
+	"\x05steps\x18\v \x01(\v2\x19.baton.wire.v1.StepReportR\x05steps\"\xd2\x01\n" +
 	"\n" +
 	"StepReport\x121\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x15.baton.wire.v1.ChangeR\boutcomes\x12\x1a\n" +
 	"\badvances\x18\x02 \x01(\bR\badvances\x12\x19\n" +
 	"\blimit_us\x18\x03 \x01(\x04R\alimitUs\x12\x12\n" +
 	"\x04wait\x18\x04 \x01(\tR\x04wait\x12-\n" +
-	"\x04hold\x18\x05 \x01(\v2\x19.baton.wire.v1.FailedWorkR\x04hold\">\n" +
+	"\x04hold\x18\x05 \x01(\v2\x19.baton.wire.v1.FailedWorkR\x04hold\x12\x17\n" +
+	"\x06begins\x18\xc8\x01 \x01(\bR\x06begins\">\n" +
 	"\n" +
 	"StreamSend\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x18\n" +
