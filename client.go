@@ -283,6 +283,7 @@ func (s *Session) Detach(ctx context.Context) error { return s.s.Detach(ctx) }
 
 // Destroy ends the session permanently, for all clients. Without [PermitClose] it fails with
 // [CodePermissionDenied], or [CodeNotReadOnly] for a listener, and the client stays attached.
+// A session with a type needs [PermitInternal]: its users call a handler that destroys it.
 func (s *Session) Destroy(ctx context.Context) error { return s.s.Close(ctx) }
 
 // Value is the result of Get.

@@ -34,8 +34,9 @@ import (
 // Cluster is the cluster of one test. Use its methods from the test's goroutine: they end the test
 // if they fail.
 type Cluster struct {
-	t     *testing.T
-	world *memcluster.Cluster
+	t      *testing.T
+	world  *memcluster.Cluster
+	claims map[string]string // by user
 }
 
 // Run starts a cluster, calls test, and stops the cluster. It calls newMux whenever a node starts, so
@@ -46,7 +47,7 @@ func Run(t *testing.T, newMux func() *handlers.Mux, test func(t *testing.T, c *C
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(newMux, t.Output())
 		t.Cleanup(w.Close)
-		c := &Cluster{t, w}
+		c := &Cluster{t: t, world: w, claims: map[string]string{}}
 		for i := range nodeCount {
 			c.must("start a node", w.StartNode(i))
 		}

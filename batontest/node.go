@@ -1,6 +1,7 @@
 package batontest
 
 import (
+	"bytes"
 	"io"
 	"log/slog"
 
@@ -32,17 +33,18 @@ func newWorld(newMux func() *handlers.Mux, output io.Writer) *memcluster.Cluster
 	})
 }
 
-// grantFor accepts every client. Its credentials are its identity, and its pass is its last grant.
+// grantFor accepts every client. Its credentials are its identity, a zero byte and its claims. Its pass is its last grant.
 func grantFor(first *wire.ClientFrame) *wire.Grant {
 	attach, grant := first.GetAttach(), &wire.Grant{}
-	switch {
-	case attach == nil:
-		grant.Identity = string(first.GetOpen().GetCredentials())
-	case attach.GetFresh() || len(attach.GetPass()) == 0:
-		grant.Identity = string(attach.GetCredentials())
-	default:
+	credentials := attach.GetCredentials()
+	if attach == nil {
+		credentials = first.GetOpen().GetCredentials()
+	}
+	if !attach.GetFresh() {
 		_ = proto.Unmarshal(attach.GetPass(), grant) // a node of memcluster wrote it
 	}
+	user, claims, _ := bytes.Cut(credentials, []byte{0})
+	grant.Identity, grant.Claims = string(user), claims
 	return grant
 }
 

@@ -18,6 +18,9 @@ func (c *Cluster) Client(user string) *baton.Client {
 	return c.dial(user).client
 }
 
+// SetClaims gives the later clients of user the claims in a JSON object, such as {"role":"manager"}.
+func (c *Cluster) SetClaims(user, claims string) { c.claims[user] = claims }
+
 // device is a client with its own link to the network.
 type device struct {
 	client *baton.Client
@@ -27,8 +30,12 @@ type device struct {
 func (c *Cluster) dial(user string) device {
 	c.t.Helper()
 	link := c.world.Network.NewLink()
+	token := user
+	if claims := c.claims[user]; claims != "" {
+		token += "\x00" + claims
+	}
 	cfg := baton.ClientConfig{
-		TLS: &tls.Config{}, Network: link, Clock: c.world.Clock.BubbleClock, Credentials: baton.Token(user), NoStandby: true,
+		TLS: &tls.Config{}, Network: link, Clock: c.world.Clock.BubbleClock, Credentials: baton.Token(token), NoStandby: true,
 		RequestTimeout: time.Minute, // above the handlers' time limit, so that a test sees the server's error
 	}
 	for i := range nodeCount {

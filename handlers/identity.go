@@ -5,10 +5,11 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // Identity describes an authorized client. server.Config.Authorize returns it, and
-// handlers get its Name: see [Tx.Identity].
+// handlers get it from [Tx.Identity].
 type Identity struct {
 	// Name is, for example, a user's id: up to 256 bytes of UTF-8. Empty: the client is anonymous.
 	// A session that was opened with a name, and is not shared, can be resumed only with that name.
@@ -26,7 +27,11 @@ type Identity struct {
 	// client's connection then, and the client attaches again without losing a call.
 	Expires time.Time
 	// Claims is a JSON object of at most 8 KiB with what else the credentials say, such as the user's roles. It may be
-	// nil. The hooks of [SessionType] and those of apps get it. Their answer holds only for these exact bytes, so return the
+	// nil. Handlers and the hooks of [SessionType] get it. A hook's answer holds only for these exact bytes, so return the
 	// same bytes each time for the same credentials. It is nil in AuthRequest.Previous.
 	Claims json.RawMessage
+}
+
+func identityOf(v *handler.View) Identity {
+	return Identity{Name: v.Fence().Identity, Permission: baton.Permission(v.Permission()), Claims: claimsOrEmpty(v.Claims())}
 }

@@ -39,7 +39,7 @@ func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Per
 		Login{
 			Session:      v.Session(),
 			User:         v.Fence().Identity,
-			Claims:       claimsOrEmpty(s.Claims),
+			Claims:       claimsOrEmpty(v.Claims()),
 			Opener:       s.Opener,
 			StateVersion: s.StateVersion,
 		},
@@ -47,7 +47,7 @@ func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Per
 	return wire.Permission(p), err
 }
 
-func (a application) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, error) {
+func (a application) AuthorizeOpen(v *handler.View) (time.Duration, error) {
 	t := a.typeOf(v.Session())
 	switch {
 	case t.Authorize == nil:
@@ -55,7 +55,7 @@ func (a application) AuthorizeOpen(v *handler.View, claims []byte) (time.Duratio
 	case t.AuthorizeOpen == nil:
 		return 0, nil
 	}
-	ok, err := t.AuthorizeOpen(v.Context(), Login{Session: v.Session(), User: v.Fence().Identity, Claims: claimsOrEmpty(claims)})
+	ok, err := t.AuthorizeOpen(v.Context(), Login{Session: v.Session(), User: v.Fence().Identity, Claims: claimsOrEmpty(v.Claims())})
 	if err != nil || !ok {
 		return 0, err
 	}

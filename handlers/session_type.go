@@ -14,7 +14,7 @@ import (
 )
 
 // SessionType decides how the sessions with a prefix begin, how long they live, and what a login gives in them; see
-// [Mux.HandleType].
+// [Mux.HandleType]. A user deletes such a session only through a handler that calls [Tx.Destroy].
 //
 // Authorize and AuthorizeOpen run on any node of the session's cell, concurrently with its handlers, and without
 // middleware. They must return within two seconds. A [baton.AppError] refuses the user with that error. After any other

@@ -51,9 +51,10 @@ func (tx *Tx) lookup(key string) ([]byte, bool, error) {
 // Session returns the session's id.
 func (tx *Tx) Session() string { return tx.tx.Session() }
 
-// Identity returns the name that server.Config.Authorize returned for the client that calls; the other
-// fields are zero. For alarms, messages, tasks and calls from nodes it is the name that opened the session.
-func (tx *Tx) Identity() Identity { return Identity{Name: tx.tx.Fence().Identity} }
+// Identity returns the Name and the Claims of the calling client's credentials, and the caller's Permission in this
+// session. The other fields are zero. For alarms, messages, tasks and calls from nodes, Name is the name that opened the
+// session. Claims is {} for those, in hooks that no request of a client runs, and if the credentials have none.
+func (tx *Tx) Identity() Identity { return identityOf(tx.tx.View()) }
 
 // Fence returns the call's fencing token and idempotency key.
 func (tx *Tx) Fence() Fence { return Fence(tx.tx.Fence()) }
@@ -182,6 +183,7 @@ func (tx *Tx) Members() []Member { return membersOf(tx.view()) }
 
 // Destroy ends the session permanently when this handler's changes are committed. The handler's reply,
 // pushes and messages are still sent. No other handler runs afterwards, and tasks are cancelled.
+// Its open streams close as lost, and their Close hooks run before the session is deleted.
 func (tx *Tx) Destroy() error { return tx.tx.Close() }
 
 // CancelAlarm removes the session's alarm of that name, if there is one.
@@ -204,8 +206,8 @@ func (v *View) Members() []Member { return membersOf(v.v) }
 // Session returns the session's id.
 func (v *View) Session() string { return v.v.Session() }
 
-// Identity returns the name that server.Config.Authorize returned for the client or listener that queries.
-func (v *View) Identity() Identity { return Identity{Name: v.v.Fence().Identity} }
+// Identity is like [Tx.Identity].
+func (v *View) Identity() Identity { return identityOf(v.v) }
 
 // Fence returns the query's fencing token and idempotency key.
 func (v *View) Fence() Fence { return Fence(v.v.Fence()) }

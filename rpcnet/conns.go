@@ -218,6 +218,7 @@ func (s *Server) removeConn(c *serverConn) {
 // SetGrant records who the stream's client is, for ConnList and for the budget. It must be called before Recv, Send or Relay.
 func (st *Stream) SetGrant(g *wire.Grant) {
 	st.grant = &wire.Grant{Identity: g.GetIdentity(), Allowed: g.GetAllowed(), Address: g.GetAddress()} // the worker changes g
+	st.CountMemory(len(g.GetClaims()))
 	identity := g.GetIdentity()
 	if identity == "" {
 		return

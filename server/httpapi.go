@@ -34,6 +34,7 @@ func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 		Wall:            n.wall,
 		AwaitedToken:    n.cfg.Web.AwaitedToken,
 		Logins:          n.worker.Logins(),
+		RefusesClose:    n.worker.RefusesClose,
 		List:            n.listSessions,
 		CreateOpenToken: n.keys.CreateOpenTokenFor,
 		Revoke:          n.access.Disconnect,

@@ -202,6 +202,7 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 	}
 	m.epoch, m.owner = a.GetEpoch(), a.GetNode()
 	m.pass, m.permission, m.renewal.until = a.GetPass(), a.GetPermission(), 0
+	m.refusesClose = a.GetRefusesClose()
 	if m.identityTag == "" {
 		m.identityTag = a.GetIdentityTag()
 	}

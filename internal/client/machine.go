@@ -39,13 +39,14 @@ type sessionMachine struct {
 	owner *wire.NodeInfo
 	pass  []byte
 	// identityTag is from the first Attached. Nodes refuse later credentials that name another identity.
-	identityTag string
-	recovery    uint32 // see wire.Life
-	known       string // of a login, once it has been attached; see wire.AttachReq
-	permission  wire.Permission
-	ttl         time.Duration // 0: not known
-	frameLimit  int
-	cluster     []byte // from the first Attached
+	identityTag  string
+	recovery     uint32 // see wire.Life
+	known        string // of a login, once it has been attached; see wire.AttachReq
+	permission   wire.Permission
+	refusesClose bool          // as in wire.Attached
+	ttl          time.Duration // 0: not known
+	frameLimit   int
+	cluster      []byte // from the first Attached
 
 	calls   requestTable
 	pushes  pushTracker

@@ -211,6 +211,12 @@ func (s *Session) Close(ctx context.Context) error {
 			"this client may call the session, but not close it: detach to leave, or present the opener's identity and the whole secret",
 		)
 	}
+	s.mu.Lock()
+	isRefused := s.machine.refusesClose
+	s.mu.Unlock()
+	if isRefused { // the owner's refusal would end this handle
+		return wire.ErrClosesTyped
+	}
 	return s.leave(ctx, closing, errClosed)
 }
 

@@ -33,7 +33,7 @@ const (
 	Permission_PERMISSION_UNSPECIFIED Permission = 0
 	Permission_PERMISSION_LISTEN      Permission = 1 // receive pushes, and query
 	Permission_PERMISSION_CALL        Permission = 2 // call methods, and open streams
-	Permission_PERMISSION_CLOSE       Permission = 3 // close the session
+	Permission_PERMISSION_CLOSE       Permission = 3 // close a session without a type, and call the methods that need this permission
 	Permission_PERMISSION_INTERNAL    Permission = 4 // call internal methods
 )
 
@@ -1259,8 +1259,8 @@ type Grant struct {
 	// Succession.Tag from before the credentials were checked. It keeps a token that was forged before a lock-out from
 	// obtaining a pass that is valid after it.
 	LockOut []byte `protobuf:"bytes,16,opt,name=lock_out,json=lockOut,proto3" json:"lock_out,omitempty"`
-	// claims is a JSON object that the authorization has returned for a login. It is dropped when the session's type has
-	// answered, so no pass has it. claims_hash stays: the answer in login holds only for these claims.
+	// claims is a JSON object that the authorization has returned for the present credentials. Neither the log nor a
+	// pass has it. A pass has claims_hash: the answer in login holds only for these claims.
 	Claims        []byte `protobuf:"bytes,17,opt,name=claims,proto3" json:"claims,omitempty"`
 	ClaimsHash    []byte `protobuf:"bytes,18,opt,name=claims_hash,json=claimsHash,proto3" json:"claims_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1849,9 +1849,10 @@ type Attached struct {
 	Recovery   uint32     `protobuf:"varint,24,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // changes when the session goes back to an older state; never 0
 	// last_push is the position before push_next, as the HTTP API writes it: the seq, a hyphen and the session's life.
 	LastPush      string `protobuf:"bytes,30,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"`
-	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"`                                       // the client's TabID
-	StandBySoon   bool   `protobuf:"varint,42,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"` // see Successor
-	IdentityTag   string `protobuf:"bytes,43,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"`    // stands for the client's identity, also for the anonymous one; see IdentityTag
+	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"`                                         // the client's TabID
+	StandBySoon   bool   `protobuf:"varint,42,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"`   // see Successor
+	IdentityTag   string `protobuf:"bytes,43,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"`      // stands for the client's identity, also for the anonymous one; see IdentityTag
+	RefusesClose  bool   `protobuf:"varint,230,opt,name=refuses_close,json=refusesClose,proto3" json:"refuses_close,omitempty"` // the session has a type, so the owner refuses a CloseReq despite the permission close
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2026,6 +2027,13 @@ func (x *Attached) GetIdentityTag() string {
 		return x.IdentityTag
 	}
 	return ""
+}
+
+func (x *Attached) GetRefusesClose() bool {
+	if x != nil {
+		return x.RefusesClose
+	}
+	return false
 }
 
 type Redirect struct {
@@ -3419,7 +3427,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x87\x05\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xad\x05\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3447,7 +3455,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\tlast_push\x18\x1e \x01(\tR\blastPush\x12\x10\n" +
 	"\x03tab\x18) \x01(\tR\x03tab\x12\"\n" +
 	"\rstand_by_soon\x18* \x01(\bR\vstandBySoon\x12!\n" +
-	"\fidentity_tag\x18+ \x01(\tR\videntityTag\"O\n" +
+	"\fidentity_tag\x18+ \x01(\tR\videntityTag\x12$\n" +
+	"\rrefuses_close\x18\xe6\x01 \x01(\bR\frefusesClose\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xc2\x02\n" +

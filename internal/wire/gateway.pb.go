@@ -181,6 +181,7 @@ type SessionView struct {
 	Index    uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // of the last entry that the view includes
 	Shared   bool                   `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`
 	Identity string                 `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
+	IsNew    bool                   `protobuf:"varint,230,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"` // as in SessionRow
 	// access is a digest of the secret's version and of the revocations that name the session. It is 0 if the
 	// session does not exist.
 	Access      uint64        `protobuf:"varint,5,opt,name=access,proto3" json:"access,omitempty"`
@@ -243,6 +244,13 @@ func (x *SessionView) GetIdentity() string {
 		return x.Identity
 	}
 	return ""
+}
+
+func (x *SessionView) GetIsNew() bool {
+	if x != nil {
+		return x.IsNew
+	}
+	return false
 }
 
 func (x *SessionView) GetAccess() uint64 {
@@ -537,12 +545,13 @@ const file_wire_gateway_proto_rawDesc = "" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x16\n" +
 	"\x06access\x18\x03 \x01(\x04R\x06access\x12\x12\n" +
 	"\x04cell\x18\x04 \x01(\rR\x04cell\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"\xab\x02\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\"\xc3\x02\n" +
 	"\vSessionView\x123\n" +
 	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06shared\x18\x03 \x01(\bR\x06shared\x12\x1a\n" +
 	"\bidentity\x18\x04 \x01(\tR\bidentity\x12\x16\n" +
+	"\x06is_new\x18\xe6\x01 \x01(\bR\x05isNew\x12\x16\n" +
 	"\x06access\x18\x05 \x01(\x04R\x06access\x12;\n" +
 	"\vrevocations\x18\x06 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\x12\x1b\n" +
 	"\tnext_push\x18\a \x01(\x04R\bnextPush\x12+\n" +

@@ -4560,9 +4560,9 @@ type ExternalCaller struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// credential is the name of a back end's API token, or the identity of a ticket's holder.
 	// Each credential has its own idempotency keys, and its own share of a session's records.
-	Credential string `protobuf:"bytes,1,opt,name=credential,proto3" json:"credential,omitempty"`
-	Backend    bool   `protobuf:"varint,2,opt,name=backend,proto3" json:"backend,omitempty"`   // the caller has an API token; otherwise grant is required
-	Internal   bool   `protobuf:"varint,3,opt,name=internal,proto3" json:"internal,omitempty"` // a back end may call internal methods
+	Credential string     `protobuf:"bytes,1,opt,name=credential,proto3" json:"credential,omitempty"`
+	Backend    bool       `protobuf:"varint,2,opt,name=backend,proto3" json:"backend,omitempty"`                                       // the caller has an API token; otherwise grant is required
+	Permission Permission `protobuf:"varint,230,opt,name=permission,proto3,enum=baton.wire.v1.Permission" json:"permission,omitempty"` // of a back end
 	// grant is the authorization of a ticket's holder, with requested, first_epoch and
 	// secret_version. The owner checks it again, and derives the permission from it.
 	Grant         *Grant `protobuf:"bytes,4,opt,name=grant,proto3" json:"grant,omitempty"`
@@ -4612,11 +4612,11 @@ func (x *ExternalCaller) GetBackend() bool {
 	return false
 }
 
-func (x *ExternalCaller) GetInternal() bool {
+func (x *ExternalCaller) GetPermission() Permission {
 	if x != nil {
-		return x.Internal
+		return x.Permission
 	}
-	return false
+	return Permission_PERMISSION_UNSPECIFIED
 }
 
 func (x *ExternalCaller) GetGrant() *Grant {
@@ -5125,19 +5125,21 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x03key\x18\a \x01(\tR\x03key\x12 \n" +
 	"\vtraceparent\x18\b \x01(\tR\vtraceparent\x12\x1b\n" +
 	"\tfirst_seq\x18\t \x01(\x04R\bfirstSeq\x12&\n" +
-	"\x0eearlier_owners\x18\x8a\x05 \x01(\rR\rearlierOwners\"\xe6\x01\n" +
+	"\x0eearlier_owners\x18\x8a\x05 \x01(\rR\rearlierOwners\"\x8c\x02\n" +
 	"\x0eExternalCaller\x12\x1e\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\tR\n" +
 	"credential\x12\x18\n" +
-	"\abackend\x18\x02 \x01(\bR\abackend\x12\x1a\n" +
-	"\binternal\x18\x03 \x01(\bR\binternal\x12*\n" +
+	"\abackend\x18\x02 \x01(\bR\abackend\x12:\n" +
+	"\n" +
+	"permission\x18\xe6\x01 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +
+	"permission\x12*\n" +
 	"\x05grant\x18\x04 \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1d\n" +
 	"\n" +
 	"token_hash\x18\x05 \x01(\fR\ttokenHash\x12 \n" +
 	"\vsecret_hash\x18\xd8\x04 \x01(\fR\n" +
 	"secretHash\x12\x11\n" +
-	"\x03tab\x18\xd9\x04 \x01(\tR\x03tab\"\xfa\x01\n" +
+	"\x03tab\x18\xd9\x04 \x01(\tR\x03tabJ\x04\b\x03\x10\x04\"\xfa\x01\n" +
 	"\bCallResp\x12.\n" +
 	"\areplies\x18\x01 \x03(\v2\x14.baton.wire.v1.ReplyR\areplies\x12.\n" +
 	"\arefusal\x18\x02 \x01(\v2\x14.baton.wire.v1.ReplyR\arefusal\x12\x19\n" +
@@ -5301,14 +5303,15 @@ var file_wire_peer_proto_depIdxs = []int32{
 	72, // 46: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
 	70, // 47: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
 	73, // 48: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	93, // 49: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	94, // 50: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	94, // 51: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	84, // 49: baton.wire.v1.ExternalCaller.permission:type_name -> baton.wire.v1.Permission
+	93, // 50: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	94, // 51: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	94, // 52: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	53, // [53:53] is the sub-list for method output_type
+	53, // [53:53] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }

@@ -81,3 +81,13 @@ func (a *AttachReq) RequestedPermission() Permission {
 func (p Permission) Label() string {
 	return strings.ToLower(strings.TrimPrefix(p.String(), "PERMISSION_"))
 }
+
+// LacksClaims reports whether the client's credentials have claims, of which g has only the hash, as a pass has. No hook
+// and no handler may run with such a grant.
+func (g *Grant) LacksClaims() bool { return len(g.GetClaimsHash()) > 0 && len(g.GetClaims()) == 0 }
+
+// ErrClosesTyped refuses a user who asks to close a session that has a type.
+var ErrClosesTyped = Errorf(
+	Code_PERMISSION_DENIED,
+	"a user cannot delete a session that has a type: call a handler that runs tx.destroy(), such as the call destroy of a chat",
+)

@@ -75,7 +75,7 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 	at := s.w.cfg.LogTime()
 	for _, t := range s.act.timers {
 		switch in := time.Duration(int64(t.GetDueUs()-at)) * time.Microsecond; {
-		case !hasHandler(t), !s.w.canRunAlarm(t) && !s.w.lacksHandler(t):
+		case !hasHandler(t), s.act.closing && !t.GetId().IsStream(), !s.w.canRunAlarm(t) && !s.w.lacksHandler(t):
 		case in > 0 && !s.w.hasLostRunner(t):
 			next = min(in, cmp.Or(next, in))
 		case s.awaitsHandler(t):

@@ -104,8 +104,8 @@ func (a *testApp) Resume(id string, e uint64, live []byte, ok bool) error {
 	return nil
 }
 
-func (a *testApp) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {
-	if string(s.Claims) == guestClaims {
+func (a *testApp) Authorize(v *handler.View, _ handler.SessionInfo) (wire.Permission, error) {
+	if string(v.Claims()) == guestClaims {
 		return 0, nil
 	}
 	if a.onAuthorize == nil {
@@ -114,6 +114,6 @@ func (a *testApp) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permis
 	return a.onAuthorize(v)
 }
 
-func (a *testApp) AuthorizeOpen(*handler.View, []byte) (time.Duration, error) { return 0, nil }
+func (a *testApp) AuthorizeOpen(*handler.View) (time.Duration, error) { return 0, nil }
 
 func (a *testApp) TypeOf(string) handler.SessionType { return handler.SessionType{} }

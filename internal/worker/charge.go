@@ -59,7 +59,7 @@ func (w *Worker) chargeWrites(r *request, written int) {
 // without an identity.
 func (r *request) user() wire.CallerKey {
 	switch {
-	case r.internal:
+	case r.isInternal():
 	case r.external != nil && !r.external.caller.GetBackend():
 		return r.external.caller.Key()
 	case r.att != nil && (r.att.grant.GetIdentity() != "" || r.att.guest || r.att.listens):

@@ -36,7 +36,7 @@ func (a *attachment) concealFrame(f *wire.ServerFrame) {
 
 // concealReply returns the reply to a node's call or query as its caller may see it. It does not modify its argument.
 func (r *request) concealReply(reply *wire.Reply) *wire.Reply {
-	if !isConfidential(reply.GetCode()) || r.external == nil || r.external.caller.GetBackend() || r.internal {
+	if !isConfidential(reply.GetCode()) || r.external == nil || r.external.caller.GetBackend() || r.isInternal() {
 		return reply
 	}
 	return &wire.Reply{Seq: reply.Seq, Code: reply.Code, Message: concealedText, Replayed: reply.Replayed}

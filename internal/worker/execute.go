@@ -32,6 +32,8 @@ type batch struct {
 	ttlUS uint64
 	// hasJoinHook is set if users must join the session before their requests run.
 	hasJoinHook bool
+	// isClosing is set if a handler of an earlier batch has closed the session; see close.go.
+	isClosing bool
 
 	// The following fields are set while the handlers run.
 	state version
@@ -62,14 +64,17 @@ func (s *session) takeNextBatch() *batch {
 	if !s.isReady(wholeSessionLane{}) {
 		return nil
 	}
-	b, sources := &batch{s: s, act: s.act}, s.w.sources
+	b, sources := &batch{s: s, act: s.act, isClosing: s.act.closing}, s.w.sources
 	s.upgrade.forgetIfAppsChanged(s)
 	if s.act.isNew && s.w.canCreate(s.id) {
 		s.upgrade.request(s)
 	}
-	if s.upgrade.isNeeded(s) {
+	switch {
+	case s.upgrade.isNeeded(s):
 		s.upgrade.offer(b)
-	} else {
+	case b.isClosing:
+		b.offerWhileClosing()
+	default:
 		streamSource{}.offerUrgent(b)
 		if len(b.reqs) == 0 {
 			presenceSource{}.offer(b)
@@ -85,7 +90,7 @@ func (s *session) takeNextBatch() *batch {
 		return nil
 	}
 	b.ttlUS = s.longerTTL()
-	b.hasJoinHook = s.rules().hasJoinHook
+	b.hasJoinHook = s.rules().hasJoinHook && !b.isClosing
 	return b
 }
 
@@ -175,6 +180,7 @@ func (b *batch) addWrite(r *request, w *wire.Write) {
 	r.reply, r.label = w.Reply, b.over.Label()
 	if !r.policy.hasCaller {
 		w.Reply = nil
+		w.Close = w.Close || b.isClosing // so that a full quota does not keep a session from ending (S9)
 	}
 	w.Digest = wire.Digest(w)
 	written := handler.EffectBytes(w) + w.SharedBytes()

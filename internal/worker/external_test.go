@@ -204,7 +204,8 @@ func TestExternalCallersAccess(t *testing.T) {
 	), "permission_denied", "permission_denied", "", "bad_secret", "token_expired", "")
 
 	backend, internal, revoked := x.keyed("", ""), x.keyed("", ""), x.keyed("", "")
-	backend.Method, internal.Method, internal.Caller.Internal, revoked.Caller.TokenHash = "internal", "internal", true, fresh(32)
+	backend.Method, internal.Method, revoked.Caller.TokenHash = "internal", "internal", fresh(32)
+	internal.Caller.Permission = wire.Permission_PERMISSION_INTERNAL
 	x.want(x.send("b", backend, internal, revoked), "permission_denied", "", "revoked")
 
 	query := func() <-chan *wire.CallResp {

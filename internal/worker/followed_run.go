@@ -166,14 +166,14 @@ func (f *followedQuery) bind() (*read, followedStep) {
 		return nil, next
 	}
 	r := &request{
-		client:   att.client,
-		seq:      f.req.GetId() | followedSeqFlag,
-		again:    true, // the query may have crashed a former owner
-		method:   f.req.GetMethod(),
-		payload:  bytes.Clone(f.req.GetPayload()), // the handler may modify it
-		internal: att.permission == wire.Permission_PERMISSION_INTERNAL,
-		tab:      att.authenticatedTab(),
-		att:      att,
+		client:     att.client,
+		seq:        f.req.GetId() | followedSeqFlag,
+		again:      true, // the query may have crashed a former owner
+		method:     f.req.GetMethod(),
+		payload:    bytes.Clone(f.req.GetPayload()), // the handler may modify it
+		permission: att.permission,
+		tab:        att.authenticatedTab(),
+		att:        att,
 	}
 	d := s.w.demandOfQuery(s.id, r, att.grant.Key())
 	d.inProcess = s.w.mayCrashNode(r)

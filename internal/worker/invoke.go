@@ -43,13 +43,14 @@ func (run *handlerRun) Protect(first bool) error {
 // and the context.
 func (run *handlerRun) handlerRequest() handler.Request {
 	return handler.Request{
-		Fence:     run.fence,
-		IsStored:  run.req.origin.IsStored() || run.req.step != nil,
-		IsUpgrade: run.req.origin == handler.FromUpgrade,
-		Internal:  run.req.internal,
-		Tab:       run.req.tab,
-		User:      run.req.user(),
-		Caller:    run,
+		Fence:      run.fence,
+		IsStored:   run.req.origin.IsStored() || run.req.step != nil,
+		IsUpgrade:  run.req.origin == handler.FromUpgrade,
+		Permission: run.req.permission,
+		Claims:     run.req.claims(),
+		Tab:        run.req.tab,
+		User:       run.req.user(),
+		Caller:     run,
 	}
 }
 
@@ -75,8 +76,8 @@ func (b *batch) invokeHandler(r *request, client, identity string) (w *wire.Writ
 		w = &wire.Write{Reply: cmp.Or(r.outcome, r.refusal)}
 	case b.refusal != nil && !r.bypassesApplication():
 		w = r.failWith(b.refusal)
-	case b.over.IsClosing():
-		w = r.failWith(wire.Errorf(wire.Code_SESSION_CLOSED, "an earlier call has closed the session"))
+	case b.over.IsClosing(), b.isClosing && !r.runsWhileClosing():
+		w = r.failWith(errDestroyed)
 	case b.awaitsJoin(r):
 		err = handler.ErrAwaitsJoin
 	default:

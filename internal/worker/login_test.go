@@ -125,9 +125,7 @@ func TestAnswerIsCachedByClaims(t *testing.T) {
 	}
 	editor := grant(`{"role":"editor"}`)
 	w.logIn("a", editor, true).attached()
-	if editor.GetClaims() != nil {
-		t.Error("the claims stay in the grant, which becomes the client's pass")
-	}
+	w.logIn("a", withoutClaims(editor), true).bye(wire.Code_RETRY) // the hook's answer is valid, but handlers need the claims too
 	w.logIn("a", grant(guestClaims), true).bye(wire.Code_PERMISSION_DENIED)
 	w.logIn("a", grant(""), true).bye(wire.Code_RETRY)
 	w.logIn("a", grant(`{"role":"editor"}`), true).attached()

@@ -61,7 +61,7 @@ func (src messageSource) offer(b *batch) {
 func (w *Worker) newMessageRequest(session string, m *wire.Message, expiring bool) *request {
 	r := &request{
 		origin:      handler.FromMessage,
-		internal:    true,
+		permission:  wire.Permission_PERMISSION_INTERNAL,
 		seq:         m.GetId(),
 		cause:       m.GetCause(),
 		method:      m.GetMethod(),

@@ -99,6 +99,7 @@ func newStreamRequest(step streams.Step, lane streamLane) *request {
 	r.work, r.policy = message, &streamMessagePolicy
 	r.event = &event{inApp: step.Timer.BelongsToApp(), stream: streamEvent{message: message}}
 	r.att = step.From.(*attachment)
+	r.permission = r.att.permission
 	r.tab, r.seq, r.payload = r.att.authenticatedTab(), step.Number, step.Message.Payload()
 	r.again = step.TakenHere < batchRequestsMax
 	return r

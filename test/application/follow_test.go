@@ -116,7 +116,7 @@ func TestFollowedQueryGoesOnThroughMovesAndCrashes(t *testing.T) {
 				bob.want(baton.CodeApplicationError)
 				a.deal(table, "bob", "three")
 				bob.want("three")
-				rig.Must(t, table.Destroy(t.Context()))
+				rig.Must(t, a.Backend().CloseSession(t.Context(), "table:1"))
 				bob.want(baton.CodeSessionClosed, "end")
 			})
 		})

@@ -202,7 +202,7 @@ func TestDeletedGeneratedIDNeverReturns(t *testing.T) {
 		if !strings.HasPrefix(id, "doc:~") {
 			t.Errorf("the id is %s", id)
 		}
-		rig.Must(t, doc.Destroy(t.Context()))
+		a.do(doc, (*handlers.Tx).Destroy)
 		a.Advance(time.Hour)
 
 		_, err = a.Login("ada", id, baton.JoinOptions{Open: true})

@@ -87,5 +87,7 @@ func createAndUse(c *client, first *baton.Session, n int) (err error) {
 	_, readErr := s.Query(ctx, "made.read", nil)
 	_, firstErr := first.Query(ctx, "made.read", nil)
 	_, passErr := s.Call(ctx, "made.pass", fmt.Append(nil, madeType, ":next", n))
-	return errors.Join(readErr, firstErr, passErr, s.Destroy(ctx))
+	_, closeErr := s.Call(ctx, "made.pass", nil)
+	_ = s.Detach(ctx) // fails if the session has ended
+	return errors.Join(readErr, firstErr, passErr, closeErr)
 }

@@ -64,6 +64,8 @@ type Config struct {
 	Authorize func(context.Context, Client) (ingress.Admission, error)
 	Signer    Signer
 	Logins    *login.Service
+	// RefusesClose is that of worker.Worker.
+	RefusesClose func(session string, isNew bool, g *wire.Grant, p wire.Permission) bool
 	// List is listing.Cells.List, CreateOpenToken keyring.Keyring.CreateOpenTokenFor, and Revoke server.Access.Disconnect.
 	List            func(ctx context.Context, o listing.Options, user *wire.Grant) (listing.Page, error)
 	CreateOpenToken func(ctx context.Context, issuer string, req admin.OpenTokenRequest) (admin.OpenToken, error)

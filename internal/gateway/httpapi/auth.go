@@ -50,7 +50,7 @@ func (c *access) external() *wire.ExternalCaller {
 		return &wire.ExternalCaller{
 			Credential: t.GetName(),
 			Backend:    true,
-			Internal:   c.permission == wire.Permission_PERMISSION_INTERNAL,
+			Permission: c.permission,
 			TokenHash:  t.GetHash(),
 		}
 	}

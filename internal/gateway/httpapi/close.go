@@ -4,15 +4,21 @@ import (
 	"net/http"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
 )
 
 // serveClose checks the caller's access on a current state, because the owner does not.
 func (x *exchange) serveClose() error {
 	var life wire.Life
+	var session store.Summary
 	err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st state) error {
 		life = st.Location(x.session).Life()
+		session, _ = st.Session(x.session)
 		return x.who.checkAccess(st, x.session)
 	})
+	if err == nil && x.who.token == nil && x.api.cfg.RefusesClose(x.session, session.IsNew, x.who.grant, x.who.permission) {
+		return wire.ErrClosesTyped
+	}
 	// A back end's key is also bound if there is no session, so that a late copy of the request closes none.
 	if x.key != "" && (err == nil || isGone(err) && x.who.token != nil) {
 		life, err = x.bindClose(life, err)

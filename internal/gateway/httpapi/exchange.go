@@ -135,6 +135,7 @@ func (x *exchange) receive() error {
 // no memory for another user.
 func (x *exchange) admit() error {
 	x.holding = connlimit.FromContext(x.r.Context())
+	x.holding.Grow(len(x.who.grant.GetClaims()))
 	if x.who.token != nil {
 		x.holding.Exempt()
 	} else if !x.holding.LogIn(x.who.grant) {

@@ -47,7 +47,12 @@ type foreignState struct {
 func (f foreignState) Location(string) *wire.Location { return f.view.GetLocation() }
 
 func (f foreignState) Session(string) (store.Summary, bool) {
-	return store.Summary{Shared: f.view.GetShared(), Identity: f.view.GetIdentity()}, f.view.GetLocation().GetFound()
+	return store.Summary{
+			Shared:   f.view.GetShared(),
+			Identity: f.view.GetIdentity(),
+			IsNew:    f.view.GetIsNew(),
+		}, f.view.GetLocation().
+			GetFound()
 }
 
 func (f foreignState) Revoked(_, identity string, issuedUS int64) bool {
@@ -244,6 +249,7 @@ func (v *Views) buildView(req *wire.SessionViewReq) *wire.SessionView {
 		case loc.GetFound():
 			s, _ := st.Session(id)
 			view.Shared, view.Identity = s.Shared, s.Identity
+			view.IsNew = s.IsNew
 			_, view.NextPush = st.PushesAfter(id, math.MaxInt64, 0)
 			view.Access, view.Revocations = readAccess(st, id, loc)
 			view.Revocations = slices.DeleteFunc(

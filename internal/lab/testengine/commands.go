@@ -94,7 +94,7 @@ func (c *cluster) actionOf(cmd *command) action {
 	caller := c.node.Backend
 	req := backend.Request{
 		Session: cmd.Session, Method: cmd.Name, Payload: cmd.Input,
-		Caller: &wire.ExternalCaller{Credential: "test", Backend: true, Internal: true},
+		Caller: &wire.ExternalCaller{Credential: "test", Backend: true, Permission: wire.Permission_PERMISSION_INTERNAL},
 	}
 	return func(ctx context.Context) ([]byte, error) {
 		switch cmd.Op {

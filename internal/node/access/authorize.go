@@ -226,14 +226,14 @@ func (a *Authorizer) renewWithAnswer(ctx context.Context, r AuthRequest, last *w
 	if r.Login && !bytes.Equal(g.GetClaimsHash(), last.GetClaimsHash()) {
 		return nil, errOtherClaims
 	}
-	g.Claims = nil
 	return g, nil
 }
 
 // renewForMove returns the grant of a client whose session is moving here, or
 // nil if last is nil. The authorization never stops the move: a refused client
 // gets an expired grant, and receives the error when it attaches again. If the
-// authorization is unavailable, the client keeps its last grant.
+// authorization is unavailable, the client keeps its last grant, and must attach
+// again if that lacks its claims.
 func (a *Authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire.Grant) *wire.Grant {
 	if last == nil {
 		return nil
@@ -326,7 +326,7 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 		IssuedUs:  unixMicro(id.IssuedAt),
 		ExpiresUs: unixMicro(id.Expires),
 	}
-	if r.Login && len(id.Claims) > 0 {
+	if len(id.Claims) > 0 {
 		hash := sha256.Sum256(id.Claims)
 		g.Claims = id.Claims
 		g.ClaimsHash = hash[:]

@@ -137,7 +137,7 @@ func TestAnswerBelongsToItsClaims(t *testing.T) {
 	if g, err := a.renew(t.Context(), guest, pass()); g.GetLogin() != nil || len(g.GetClaims()) == 0 {
 		t.Errorf("other claims get the grant %v, %v", g, err)
 	}
-	if g := a.renewForMove(t.Context(), editor, pass()); g.GetLogin() == nil || g.GetExpiresUs() != 0 || g.GetClaims() != nil {
+	if g := a.renewForMove(t.Context(), editor, pass()); g.GetLogin() == nil || g.GetExpiresUs() != 0 || g.LacksClaims() {
 		t.Errorf("the same claims move with the grant %v", g)
 	}
 	if g := a.renewForMove(t.Context(), guest, pass()); g.GetExpiresUs() != 1 {

@@ -19,7 +19,7 @@ func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permissi
 	var answer struct {
 		Permission string `json:"permission"`
 	}
-	if err := r.ask(v, &request{Kind: kindAuthorize, Name: "authorize", Opener: s.Opener, Claims: string(s.Claims)}, &answer); err != nil {
+	if err := r.ask(v, &request{Kind: kindAuthorize, Name: "authorize", Opener: s.Opener}, &answer); err != nil {
 		return 0, err
 	}
 	for permission := wire.Permission_PERMISSION_LISTEN; permission <= wire.Permission_PERMISSION_CLOSE; permission++ {
@@ -38,8 +38,8 @@ func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permissi
 }
 
 // AuthorizeOpen implements handler.Authorizer.
-func (r Router) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, error) {
-	ttl, err := r.Application.AuthorizeOpen(v, claims)
+func (r Router) AuthorizeOpen(v *handler.View) (time.Duration, error) {
+	ttl, err := r.Application.AuthorizeOpen(v)
 	if err != handler.ErrNoAuthorizer || !r.isServedByApps(v.Session()) {
 		return ttl, err
 	}
@@ -47,7 +47,7 @@ func (r Router) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, er
 		TTLMS   float64 `json:"ttl_ms"`
 		Forever bool    `json:"forever"`
 	}
-	if err := r.ask(v, &request{Kind: kindAuthorizeOpen, Name: "authorizeOpen", Claims: string(claims)}, &answer); err != nil {
+	if err := r.ask(v, &request{Kind: kindAuthorizeOpen, Name: "authorizeOpen"}, &answer); err != nil {
 		return 0, err
 	}
 	if answer.Forever {

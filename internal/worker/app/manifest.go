@@ -53,6 +53,8 @@ type sessionType struct {
 // field selects the default.
 type handlerSpec struct {
 	Internal bool `json:"internal"`
+	// Permission is "close" for a method whose callers need that permission.
+	Permission string `json:"permission"`
 	// Relay is set for a signal that has no handler, and that the node passes straight to the session's other clients.
 	Relay bool `json:"relay"`
 	// OnEnd is set for a stream that has a hook for the end of its client's messages.
@@ -138,6 +140,8 @@ func (t *sessionType) check() error {
 			switch {
 			case !topic.IsName(name):
 				return errBadName("handler", name)
+			case h.Permission != "" && h.Permission != wire.Permission_PERMISSION_CLOSE.Label():
+				return wire.Errorf(wire.Code_BAD_REQUEST, "the option permission of %q can only be close", name)
 			case h.Attempts > 1000 || min(h.TimeoutMS, h.BackoffMS) < 0 || max(h.TimeoutMS, h.BackoffMS) > day:
 				return wire.Errorf(
 					wire.Code_BAD_REQUEST,

@@ -34,6 +34,7 @@ func (r *run) execute() ([]byte, error) {
 	req.NullInput = isNull(req.Input)
 	req.Type, req.Session, req.Input, req.Version = "run", f.Session, orNull(req.Input), r.view.Label()
 	req.Identity, req.Epoch, req.Request = f.Identity, f.Epoch, f.IdempotencyKey()
+	req.Claims = string(r.view.Claims())
 	req.describeMembers(r.view)
 	for {
 		losses := r.pool.suspects.count(req.Request)
@@ -123,6 +124,8 @@ func (r *run) chooseApp() (app choice, err error) {
 			"method %q is internal: it needs the permission internal, which the tokens of back ends have",
 			req.Name,
 		)
+	case isMethod && app.handler.Permission != "" && r.view.Permission() < wire.Permission_PERMISSION_CLOSE:
+		return app, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q needs the permission close", req.Name)
 	case app.kind == kindCall && r.tx == nil:
 		return app, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", req.Name)
 	case r.needsMigration(stored, app.version):

@@ -67,6 +67,7 @@ func (tx *Tx) End() {
 func (tx *Tx) Keep() (*wire.Write, error) {
 	o := tx.over
 	tx.releaseStreamsOfExpelled()
+	tx.closeStreamsWithSession()
 	tx.dropEndedOutputs()
 	w := &wire.Write{
 		Pushes:      tx.pushes,

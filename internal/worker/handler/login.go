@@ -16,15 +16,14 @@ type Authorizer interface {
 	Authorize(v *View, s SessionInfo) (wire.Permission, error)
 	// AuthorizeOpen decides whether the user may open a session that does not exist yet, so the view is empty. It
 	// returns the TTL of the new session, or 0 to refuse.
-	AuthorizeOpen(v *View, claims []byte) (time.Duration, error)
+	AuthorizeOpen(v *View) (time.Duration, error)
 }
 
 // SessionInfo holds the facts for an authorization that are not in the session's View: the identity that opened the
-// session, the version of the state's format, and the user's claims.
+// session, and the version of the state's format.
 type SessionInfo struct {
 	Opener       string
 	StateVersion uint32
-	Claims       []byte // the claims of the user's credentials: a JSON object, or empty
 }
 
 // ErrNoAuthorizer is the error of an Authorizer that has no hook for a session.

@@ -44,8 +44,10 @@ type Request struct {
 	IsStored bool
 	// IsUpgrade is set for the hook that upgrades the session's state.
 	IsUpgrade bool
-	// Internal is set if the caller may call internal methods.
-	Internal bool
+	// Permission is the caller's. It is unspecified for alarms and hooks.
+	Permission wire.Permission
+	// Claims is the JSON object with the claims of a client's credentials, or empty. It must not be modified.
+	Claims []byte
 	// Tab identifies the client's handle of the session, such as a browser tab, that has made a call or a query. It is
 	// zero for all other requests.
 	Tab wire.Tab

@@ -31,6 +31,11 @@ var (
 		Code:    wire.Code_STREAM_LOST,
 		Message: "a handler has expelled the stream's user",
 	}
+	endDestroyed = &wire.StreamEnd{
+		Reason:  wire.StreamEnd_REASON_LOST,
+		Code:    wire.Code_SESSION_CLOSED,
+		Message: "the application has closed the session",
+	}
 	errAwaitsCloseHooks = NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the close hooks of earlier streams must run first: retry")}
 )
 
@@ -159,6 +164,20 @@ func (tx *Tx) releaseStreamsOfExpelled() {
 	for _, t := range timersAfter(tx.over.base, slices.Concat(tx.over.timers, tx.timers)) {
 		if r := t.GetState().GetStream(); r != nil && !r.GetReleased() && slices.Contains(tx.expelled, r.GetIdentity()) {
 			tx.ReleaseStream(t.GetId().GetKey(), endExpelled)
+		}
+	}
+}
+
+// closeStreamsWithSession closes the open streams if the handler has closed the session, so that their close hooks run (B3).
+func (tx *Tx) closeStreamsWithSession() {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if !tx.closes {
+		return
+	}
+	for _, t := range timersAfter(tx.over.base, slices.Concat(tx.over.timers, tx.timers)) {
+		if r := t.GetState().GetStream(); r != nil && r.GetEnd() == nil {
+			tx.markClosed(t, endDestroyed)
 		}
 	}
 }

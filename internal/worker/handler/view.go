@@ -30,7 +30,13 @@ func NewView(guard *Guard, state State, label uint64, r Request) View {
 func (tx *Tx) View() *View { return &View{tx: tx, guard: tx.over.guard, req: tx.req} }
 
 // MayCallInternal reports whether the caller may call internal methods.
-func (v *View) MayCallInternal() bool { return v.req.Internal }
+func (v *View) MayCallInternal() bool { return v.req.Permission == wire.Permission_PERMISSION_INTERNAL }
+
+// Permission returns Request.Permission.
+func (v *View) Permission() wire.Permission { return v.req.Permission }
+
+// Claims returns Request.Claims.
+func (v *View) Claims() []byte { return v.req.Claims }
 
 // User returns the user, or the address of the anonymous client, whose limits the request counts against. It is zero if
 // the request has no user.

@@ -92,7 +92,7 @@ type Request struct {
 
 // Admit checks that the application gives the user the permission r.Needs in the session, and returns the session's
 // location. It opens a missing session if the request asks for that and the application allows it. On success Admit
-// modifies r.Grant: it sets Login and FirstEpoch, and removes the claims.
+// modifies r.Grant: it sets Login and FirstEpoch.
 //
 // Admit assigns no owner to an idle session, and a refusal costs no log entry. It does not check revocations.
 //
@@ -106,7 +106,7 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 			"without a ticket, a client needs credentials that name its user: log in, and check the nodes' --auth",
 		)
 	}
-	if len(g.GetClaimsHash()) > 0 && len(g.GetClaims()) == 0 {
+	if g.LacksClaims() {
 		return nil, errClaimsDropped
 	}
 	req := &wire.LoginReq{Session: r.Session, User: g.GetIdentity(), Claims: g.GetClaims(), Needs: r.Needs}
@@ -133,13 +133,11 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 		return nil, err
 	}
 	g.Login, g.FirstEpoch = resp.GetLogin(), resp.GetLocation().GetFirstEpoch()
-	g.Claims = nil
 	return resp.GetLocation(), nil
 }
 
-// errClaimsDropped is the error for a client that must be authorized again, but whose grant no longer has the claims of
-// its credentials. A grant keeps only a hash of the claims after its first authorization. The hook must not decide
-// without the claims, so the client must attach again, which brings the claims.
+// errClaimsDropped is the error for a client that must be authorized again, but whose grant is from its pass. The client
+// must attach again, which brings the claims.
 var errClaimsDropped = wire.Errorf(wire.Code_RETRY, "the user's access may have changed: attach again")
 
 func (r Request) checkAnswer(resp *wire.LoginResp, wantedOpen bool) error {

@@ -352,7 +352,8 @@ func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFun
 		var here bool
 		r.cfg.View(func(st *store.Reader) {
 			_, here = st.Cells().CellOf(info.Session)
-			if st.Index() >= info.Index && (here && !st.IsCurrentAttempt(info.Session, info.Ref) || !st.IsValidOwner(info.Runner)) {
+			isWanted := st.IsCurrentAttempt(info.Session, info.Ref) && !st.Header(info.Session).Closing
+			if st.Index() >= info.Index && (here && !isWanted || !st.IsValidOwner(info.Runner)) {
 				cancel(errSuperseded)
 			}
 		})

@@ -162,3 +162,28 @@ async def test_failed_close_hook_is_kept():
     with pytest.raises(baton.HandlerError, match='close hook of the stream "talk"'):
         await session.advance(60)
     assert (session.failed_work, session.alarms) == (1, {})
+
+
+async def test_destroy_checks_its_caller_and_runs_the_close_hooks():
+    order = baton.SessionType("order", ttl=3600)
+
+    @order.authorize
+    async def admit(login):
+        return "close" if login.user == "max" else "call"
+
+    @order.call(permission="close")
+    async def destroy(tx):
+        tx.destroy()
+        return tx.claims["role"]
+
+    @order.stream("talk").close
+    async def bill(tx, s, end):
+        tx.send("account:1", "bill", [end.reason, tx.claims])
+
+    session = TestSession(order)
+    ada = await session.login("ada", {"role": "customer"})
+    await ada.stream("talk")
+    with pytest.raises(baton.AccessError):
+        await ada.call("destroy")
+    assert await (await session.login("max", {"role": "manager"})).call("destroy") == "manager"
+    assert session.closed and [message["input"] for message in session.messages] == [["lost", {}]]

@@ -440,6 +440,19 @@ async def test_threads_context_and_hook():
     assert [push.topic for push in app.session.pushes].count("billed") == 3
 
 
+async def test_destroy_ends_the_runs_of_all_threads():
+    app = App(one_node(lambda state: None))
+
+    @app.agent.on_end
+    async def ended(tx, end):
+        tx.send("account:1", "bill", end.thread)
+
+    for thread in "ab":
+        await app.start({"messages": ["hi"]}, thread=thread)
+    await app.destroy()
+    assert app.session.closed and [message["input"] for message in app.session.messages] == ["a", "b"]
+
+
 async def test_hook_that_raises_does_not_block_the_thread(caplog):
     app = App(one_node(lambda state: None))
 

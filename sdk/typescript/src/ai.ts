@@ -97,6 +97,7 @@ function callsOf(requests: Requests) {
     stop: requests.stop.bind(requests),
     remove: requests.remove.bind(requests),
     clear: requests.clear.bind(requests),
+    destroy: call(requests.destroy.bind(requests), { permission: 'close' }),
     async upload(tx: ChatTx, piece: Piece) {
       await addPiece(tx, piece)
       if (piece.index === 0) await planSweep(tx)
@@ -159,10 +160,12 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
       !/^(authorize|authorizeOpen|state|stateVersion|onCreate|migrate|collections|calls|queries|alarms)$/.test(key),
   )
   if (unknown) throw new TypeError(`a chat has no option "${unknown}"`)
-  const endHook = onAnswerEnd as EndHook | undefined
-  const ends = new Ends(endHook)
+  const ends = new Ends(onAnswerEnd as EndHook | undefined)
   const calls = callsOf(new Requests(onRequest as any, ends))
-  const alarms = { sweep: runSweep, answerEnd: (tx: ChatTx, end: AnswerEnd) => endHook?.(tx, end) }
+  const alarms = {
+    sweep: runSweep,
+    answerEnd: (tx: ChatTx, _: unknown, { key }: { key: string }) => ends.reportPostponed(tx, key),
+  }
   const answerOptions = { respond, stopWhen: [stopWhen ?? []].flat(), history, tools, timeoutMs }
   // A chat belongs to the user who created it, or else to the user named in its id. The id is ignored if the app has
   // its own `authorizeOpen`, because that app's ids need not contain a user name.

@@ -2,6 +2,7 @@
 
 import type { AnyType, Arguments, Calls, TaskOutput } from './client/types.js'
 import type { ListReader, Readers, Writers } from './collections.js'
+import type { Claims } from './login.js'
 import type { Stream, StreamEnd, StreamInfo, TaskStream } from './streams/types.js'
 
 /**
@@ -130,6 +131,8 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   readonly session: string
   /** The name of the user on whose behalf the handler runs, or '' if there is none, as for an anonymous caller. */
   readonly identity: string
+  /** The verified claims of the token with which `member` is connected, such as roles. Without a member it is `{}`. */
+  readonly claims: Claims
   /**
    * The member that sent the call, query or stream message. Undefined if a back end or another session sent it, and in
    * alarms, tasks and hooks.
@@ -307,7 +310,7 @@ export interface TxMembers<S, D extends Declared = Undeclared>
    * when you withdraw that user's access. `expel` removes the tag too, unless the handler sets it again afterwards.
    */
   setListing(listing: Listing): void
-  /** Deletes the session. */
+  /** Deletes the session, after the `close` hooks of its open streams have run. Its alarms and tasks are dropped. */
   destroy(): void
 }
 

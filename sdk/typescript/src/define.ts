@@ -26,6 +26,8 @@ import {
 export interface CallOptions {
   /** If true, only callers with the permission `internal` may call the handler. */
   internal?: boolean
+  /** If set, callers need at least this permission. Use it for a call that runs `tx.destroy()`. */
+  permission?: 'close'
 }
 
 export interface TaskOptions<Result, Done = Tx<any>> {
@@ -101,7 +103,11 @@ function declareHandler(args: unknown[]): unknown {
   if (typeof handler !== 'function' || typeof options === 'function') {
     throw new TypeError('expected a handler function, optionally after a Standard Schema')
   }
-  return Object.assign(handler.bind(undefined), { schema, internal: options?.internal })
+  return Object.assign(handler.bind(undefined), {
+    schema,
+    internal: options?.internal,
+    permission: options?.permission,
+  })
 }
 
 /** Declares slow work that a handler starts with `tx.startTask`. It runs at least once. */
@@ -516,7 +522,7 @@ export class SessionType<T extends Types = Types> {
 // property of the same objects.
 const reservedNames = new Set(
   (
-    'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
+    'state session identity claims member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
     'memory peekMemory sendSignal members startTask cancelTask expel destroy key attempt idempotencyKey resume emit checkpoint output call ' +
     'stream streams setListing shortenTTL steps resolve step all commit waitFor sleep hasReached'
   ).split(' '),

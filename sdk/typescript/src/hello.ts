@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { SessionType } from './define.js'
+import { type CallOptions, SessionType } from './define.js'
 import { checkName } from './protocol.js'
 
 /**
@@ -9,7 +9,7 @@ import { checkName } from './protocol.js'
 export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: string, version: string): string {
   const describe = <T>(map: ReadonlyMap<string, T>, describeValue: (value: T, name: string) => object) =>
     Object.fromEntries([...map].map(([name, value]) => [name, describeValue(value, name)]))
-  const access = (handler: { internal?: boolean }) => (handler.internal ? { internal: true } : {})
+  const access = ({ internal, permission }: CallOptions) => ({ ...(internal && { internal: true }), permission })
   return JSON.stringify({
     type: 'hello',
     name: appName,

@@ -3,7 +3,7 @@ import type { Readers } from './collections.js'
 
 /**
  * What a user may do in a session. `listen` allows reading pushes and running queries, `call` also allows calls, and
- * `close` also allows closing the session.
+ * `close` also allows the calls that are declared with that permission, such as the `destroy` of a chat.
  */
 export type Permission = 'listen' | 'call' | 'close'
 
@@ -67,7 +67,7 @@ export function loginHooksOf({
   }
   if (authorizeOpen && !authorize)
     throw new TypeError('authorizeOpen needs authorize, which admits the user to the new session')
-  const taken = authorize && ['id', 'user', 'claims', 'opener'].find(name => name in collections)
+  const taken = authorize && ['id', 'user', 'opener'].find(name => name in collections)
   if (taken) throw new TypeError(`"${taken}" is a member of the argument of authorize: rename the collection`)
   return { authorize, authorizeOpen }
 }

@@ -1,5 +1,6 @@
 import { channelKey } from './access.js'
 import type { Cancellation } from './cancellation.js'
+import { parseExactly } from './client/integers.js'
 import { addCollections, type Channel, type ListReader, outputOf } from './collections.js'
 import type {
   AlarmOptions,
@@ -19,6 +20,7 @@ import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
 import { checkStepName, readJournal } from './journal.js'
 import { encode, encodeForClients, withMember } from './json.js'
+import type { Claims } from './login.js'
 import { memberOf, recipientId } from './members.js'
 import type { MemoryAccess } from './memory.js'
 import { messagesTo } from './messages.js'
@@ -89,6 +91,9 @@ export class Transaction implements TxMembers<object> {
   }
   get identity(): string {
     return this.#run.identity ?? ''
+  }
+  get claims(): Claims {
+    return parseExactly(this.#run.claims ?? '{}')
   }
   get signal(): AbortSignal {
     return this.#cancellation.signal

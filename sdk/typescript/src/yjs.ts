@@ -9,7 +9,7 @@ import {
   type Schemas,
   type StreamTypes,
 } from './adapter.js'
-import { type Collection, defineSession, type Schema, type SessionType, shape, type Tx } from './index.js'
+import { call, type Collection, defineSession, type Schema, type SessionType, shape, type Tx } from './index.js'
 import { runOnChange } from './yjs/changes.js'
 import { compact } from './yjs/compaction.js'
 import { edit } from './yjs/edits.js'
@@ -64,6 +64,9 @@ export interface YDocOptions<Context = Tx<any>> {
   memory?: never
 }
 
+/** A definition may replace these calls by its own. */
+const defaultCalls = { destroy: call(tx => tx.destroy(), { permission: 'close' }) }
+
 /**
  * Declares a type of session that holds a Yjs document. It takes all that `defineSession` takes, except `memory`. It
  * throws a TypeError if your definition uses a name that the document reserves, and a TypeError or RangeError for an
@@ -105,7 +108,7 @@ export function defineYDoc<
 ): SessionType<{
   state: S
   collections: C
-  calls: Calls
+  calls: Calls & Omit<typeof defaultCalls, keyof Calls>
   queries: Queries
   topics: { [Name in keyof Topics]: Parsed<Topics[Name]> }
   tasks: Tasks
@@ -151,6 +154,7 @@ export function defineYDoc({
     if (taken) throw new TypeError(`the document needs the name "${taken}" in ${part}: rename yours`)
     definition[part] = { ...definition[part], ...members }
   }
+  definition.calls = { ...defaultCalls, ...definition.calls }
   if (gc === false) Object.assign(definition, { [beforeHandler]: markVersions })
   return defineSession({ ...definition, ttlSeconds, memory: view => loadReplica(view as DocView, rules) })
 }

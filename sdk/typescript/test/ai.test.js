@@ -365,6 +365,21 @@ test('onAnswerEnd runs once, however a user ends an answer', async t => {
   }
 })
 
+test('destroy needs the permission close, and bills an answer that runs or whose end was postponed', async () => {
+  for (const isPostponed of [false, true]) {
+    const c = startChat({ onAnswerEnd: (tx, { usage }) => tx.send('account:ada').bill(usage.inputTokens) })
+    c.execute = barrier()
+    await c.send('q', [[{ tool: 'look' }], ['b']])
+    await c.execute.reached
+    await assert.rejects((await c.session.join('bob')).call('destroy'), { code: 'permission_denied' })
+    const ada = await c.session.login('ada')
+    if (isPostponed) await ada.call('stop', { isFull: true })
+    await ada.call('destroy')
+    await c.answered
+    assert.deepEqual([c.session.closed, c.session.messages.map(({ input }) => input)], [true, [7]])
+  }
+})
+
 test('an onAnswerEnd that keeps failing neither blocks its chat nor loses the usage', async () => {
   let isBroken = true
   const c = startMeteredChat(() => assert.ok(!isBroken, 'a bug'))

@@ -32,6 +32,7 @@ const doc = defineSession({
     share(tx, user) {
       tx.state.readers.push(user)
     },
+    destroy: tx => tx.destroy(),
     setListing: (tx, listing) => tx.setListing(listing),
     promote(tx, user) {
       tx.state.editors.push(user)
@@ -156,7 +157,8 @@ export async function checkLogins(t, cluster, baton) {
     const runs = titleRuns
     hook.last.refresh()
     await untilEqual(() => titleRuns > runs, true)
-    await other.destroy()
+    await assert.rejects(other.destroy(), { code: 'permission_denied' })
+    await other.call('destroy')
     await want('quiet?', 'session_closed')
   })
 

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AppError, defineSession } from 'baton-sdk'
 import { testSession } from 'baton-sdk/testing'
+import { defineYDoc } from 'baton-sdk/yjs'
 
 const room = defineSession({
   ttlSeconds: 3600,
@@ -52,4 +53,20 @@ test('a stream of a test is refused, fails, is closed, or is lost', async () => 
   await session.advance(5_000)
   assert.deepEqual(session.state.log, ['failed 0', 'cancelled 0', 'lost 0'])
   assert.deepEqual([tab.attached, session.members], [false, []])
+})
+
+test('the destroy of a document needs the permission close, and runs the close hooks', async () => {
+  const doc = defineYDoc({
+    authorize: ({ user }) => (user === 'ada' ? 'close' : 'call'),
+    streams: { talk: { open() {}, close: (tx, _, end) => tx.send('account:1').bill(end.reason) } },
+  })
+  const session = testSession(doc)
+  const bob = await session.login('bob')
+  const talk = await bob.stream('talk')
+  await assert.rejects(bob.call('destroy'), { code: 'permission_denied' })
+  await (await session.login('ada')).call('destroy')
+  assert.deepEqual(
+    [session.closed, talk.error.code, session.messages.map(({ input }) => input)],
+    [true, 'session_closed', ['lost']],
+  )
 })

@@ -313,3 +313,17 @@ test('a user does not learn the keys of a state that is not JSON', async () => {
     message: /^state\.resets is not JSON: it contains a Date/,
   })
 })
+
+test('calls and queries get the claims of their own caller', async () => {
+  const read = tx => tx.claims
+  const session = testSession(
+    defineSession({ ttlSeconds: 60, authorize: () => 'call', calls: { read }, queries: { look: read } }),
+  )
+  const claims = { role: 'manager' }
+  for (const [caller, want] of [
+    [await session.login('max', { claims }), claims],
+    [await session.login('max'), {}],
+    [session, {}],
+  ])
+    assert.deepEqual([await caller.call('read'), await caller.query('look')], [want, want])
+})

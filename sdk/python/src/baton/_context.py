@@ -137,6 +137,11 @@ class View(Reader, Generic[S]):
         return str(self._message.get("identity", ""))
 
     @property
+    def claims(self) -> Mapping[str, Any]:
+        """The verified claims of the token with which `member` is connected, such as roles. Without a member it is empty."""
+        return claims_of(self._message)
+
+    @property
     def member(self) -> Caller | None:
         """Who has made the call or query, or uses the stream. It is None for a back end, a message, an alarm, a task and other hooks."""
         id = self._message.get("member")
@@ -158,6 +163,10 @@ class View(Reader, Generic[S]):
             if entry["name"] == name and entry.get("key", "") == key:
                 return TaskProgress(entry.get("attempts", 0), entry.get("outputs", 0), entry.get("checkpoint"))
         return None
+
+    def task_keys(self, task: Function | str) -> list[str]:
+        """Returns the keys with which a task is running."""
+        return [entry.get("key", "") for entry in self._message.get("tasks", ()) if entry["name"] == _name_of(task)]
 
     def steps(self, task: Function | str, *, key: str = "") -> Async[dict[str, StepOutcome]]:
         """Returns the committed outcomes of a task's steps and waits by name, the oldest first.
@@ -402,7 +411,7 @@ class Tx(View[S]):
         )
 
     def destroy(self) -> None:
-        """Deletes the session."""
+        """Deletes the session, after the `close` hooks of its open streams have run. Its alarms and tasks are dropped."""
         self._exchange.check_open()
         self._closes = True
 

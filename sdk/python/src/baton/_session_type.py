@@ -106,10 +106,23 @@ class SessionType(Generic[S]):
         self, function: Callable[Concatenate[Tx[S], P], Async[R]], /
     ) -> Callable[Concatenate[Tx[S], P], Async[R]]: ...
     @overload
-    def call(self, /, *, name: str | None = None, internal: bool = False) -> Decorator[Tx[S]]: ...
-    def call(self, function: Function | None = None, /, *, name: str | None = None, internal: bool = False) -> Any:
-        """Declares a handler that may change the session. Pages cannot call one that is `internal`."""
-        return self._declare("call", function, name, {"internal": internal or None})
+    def call(
+        self, /, *, name: str | None = None, internal: bool = False, permission: Literal["close"] | None = None
+    ) -> Decorator[Tx[S]]: ...
+    def call(
+        self,
+        function: Function | None = None,
+        /,
+        *,
+        name: str | None = None,
+        internal: bool = False,
+        permission: Literal["close"] | None = None,
+    ) -> Any:
+        """Declares a handler that may change the session. Pages cannot call one that is `internal`.
+
+        Callers need at least `permission`. Use it for a call that runs `tx.destroy()`.
+        """
+        return self._declare("call", function, name, {"internal": internal or None, "permission": permission})
 
     @overload
     def query(

@@ -317,7 +317,10 @@ export class Session<T extends AnyType = AnyType> {
     return this.#needPage().join(this.#limit(options), wait)
   }
 
-  /** Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. */
+  /**
+   * Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. If the
+   * session has a type, a page gets `permission_denied`: call a handler that runs `tx.destroy()`.
+   */
   async destroy(options: RequestOptions = {}): Promise<void> {
     await this.#page?.settled()
     try {

@@ -257,6 +257,12 @@ class Agent:
         await self.stop(tx, thread=thread)
         self._begin(tx, thread, _Work("delete"))
 
+    async def destroy(self, tx: Tx[Any]) -> None:
+        """Stops the runs of all threads, so that `on_end` runs for each, and deletes the session."""
+        for thread in tx.task_keys(_TASK):
+            await self.stop(tx, thread=thread)
+        tx.destroy()
+
     async def status(self, view: View[Any], *, thread: str = DEFAULT_THREAD) -> Status:
         """Lists the questions that `answer` would take. It does not read the state of the graph."""
         note = await _Note.read(view, thread) or _Note()

@@ -55,7 +55,17 @@ export class Ends {
    */
   async reportLater(tx: ChatTx, outcome: AnswerEnd['outcome']): Promise<void> {
     const end = await takeEnd(tx, outcome)
-    if (this.hook) tx.setAlarm('answerEnd', { afterMs: 0, key: generateId(), input: end })
+    if (!this.hook) return
+    const key = generateId()
+    tx.state.postponedEnds[key] = end
+    tx.setAlarm('answerEnd', { afterMs: 0, key })
+  }
+
+  /** Runs `onAnswerEnd` for an end that `reportLater` has stored. */
+  async reportPostponed(tx: ChatTx, key: string): Promise<void> {
+    const end = tx.state.postponedEnds[key]
+    delete tx.state.postponedEnds[key]
+    if (end) await this.hook?.(tx, end)
   }
 }
 

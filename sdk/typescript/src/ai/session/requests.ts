@@ -1,4 +1,4 @@
-// The handlers of the requests that change a chat, such as sending a message or stopping an answer. Each returns the
+// The handlers of the requests that change a chat, such as sending a message or stopping an answer. Most return the
 // number of the chat's last message.
 import { generateId, isDeepEqualData, safeValidateUIMessages, type UIMessage } from 'ai'
 import { AppError } from '../../index.js'
@@ -42,7 +42,7 @@ export type UserRequest =
    */
   | { type: 'regenerate' | 'continue' | 'respond'; body: any }
   | { type: 'remove'; ids: string[] }
-  | { type: 'clear' }
+  | { type: 'clear' | 'destroy' }
 
 export type RequestHook = (tx: ChatTx, request: UserRequest) => unknown
 
@@ -305,6 +305,14 @@ export class Requests {
     await this.ends.cancel(tx)
     await removeAll(tx)
     return this.#finish(tx, { type: 'clear' })
+  }
+
+  /** Deletes the chat, after `onAnswerEnd` has run for all its answers. */
+  async destroy(tx: ChatTx): Promise<void> {
+    for (const key of Object.keys(tx.state.postponedEnds)) await this.ends.reportPostponed(tx, key)
+    await this.ends.cancel(tx)
+    await this.hook?.(tx, { type: 'destroy' })
+    tx.destroy()
   }
 
   /**

@@ -5,6 +5,7 @@ import { list, map, type Readers, type Tx, type View } from '../../index.js'
 import type { OpenCall } from '../calls.js'
 import type { Entry } from '../chunks.js'
 import type { HasFiles } from '../files.js'
+import type { AnswerEnd } from './ends.js'
 
 /** A message that refers to a file: its number if it is in the history, or its id if it is queued. */
 export type Owner = number | string
@@ -77,6 +78,8 @@ export const state = {
   error: null as string | null,
   /** The token usage of the model responses that have not been reported to `onAnswerEnd` yet. */
   stepUsages: [] as StepUsage[],
+  /** The ends that wait for the alarm `answerEnd`, by its key. They are not its input, because `destroy` must find them. */
+  postponedEnds: {} as Record<string, AnswerEnd>,
   /** The user messages that are queued behind the current answer. Their content is in the collection `queued`. */
   queue: [] as { id: string; identity: string; bytes: number }[],
   /** The ranges of removed messages whose content has yet to be deleted. They include both ends. */
