@@ -26,6 +26,7 @@ func (a *activation) awaitsCloseHooks() bool {
 // their refusal. s.mu is held.
 func (b *batch) offerWhileClosing() {
 	b.s.sendStreamOutput()
+	streamSource{}.offerUrgent(b)
 	for _, source := range [...]workSource{timerSource{}, nodeSource{}, clientSource{}} {
 		if len(b.reqs) == 0 {
 			source.offer(b)
