@@ -94,7 +94,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     run(dir, 'curl', '-sS', '--noproxy', '*', '-H', 'Authorization: Bearer dev', ...args, nodes[0] + path)
 
   async function logBytes() {
-    baton('limits') // returns when the node has all committed entries
+    baton('settings') // returns when the node has all committed entries
     return Number(/^baton_log_bytes_total (\S+)/m.exec(await (await fetch(`http://${metrics}/metrics`)).text())[1])
   }
 
