@@ -216,6 +216,9 @@ func (s *Session) Owner() NodeInfo { return nodeInfo(s.s.Owner()) }
 // outcome is known, the error matches both DEADLINE_EXCEEDED and the error of
 // ctx, and the call takes effect once or never. The same holds for a call that
 // is pending when the session ends: it fails with the code of Err.
+//
+// In an overload the call waits. If ctx ends meanwhile, the error matches
+// [ErrOverloaded] and the error of ctx, and the call has had no effect.
 func (s *Session) Call(ctx context.Context, method string, payload []byte) (Reply, error) {
 	r, err := s.s.Call(ctx, method, payload)
 	return Reply(r), err

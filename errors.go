@@ -20,8 +20,8 @@ type Error struct {
 	// Leader is the leader's management address, if a node that does not lead refused a
 	// request of package admin and knows the address.
 	Leader string
-	// RetryAfter is how long to wait before you call the session again, if the cluster has
-	// refused a call or query with CodeOverloaded. Such a call has not run. It is 0 otherwise.
+	// RetryAfter is how long to wait before you call the session again, if a call or query
+	// has failed with CodeOverloaded. Such a call has not run. It is 0 otherwise.
 	RetryAfter time.Duration
 	// Cause is the underlying error in this process, for example an *os.PathError, or nil.
 	// It is not sent over the network.

@@ -32,7 +32,7 @@ type Reply struct {
 	Seq      uint64        // the request's number within this client instance
 	Change   uint64        // log position of the latest change that the handler saw; across cells it rises only within an epoch
 	Node     string        // name of the owner
-	Attempts int           // how often the request was sent
+	Attempts int           // how often the request was sent, since it last waited in an overload
 	Leased   bool          // the owner answered a query from memory, under its lease
 	At       time.Duration // when the response arrived, by the client's monotonic clock
 }

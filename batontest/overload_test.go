@@ -18,8 +18,9 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// A log that commits 1,000 proposals a second gets 3,000 calls a second, half of them as from the HTTP API.
-func TestRefusedCallsHaveNoEffect(t *testing.T) {
+// A log that commits 1,000 proposals a second gets 3,000 calls a second, half of them as from the HTTP API. Clients wait,
+// and the calls that the HTTP API refuses have no effect.
+func TestClientsWaitOutAnOverload(t *testing.T) {
 	const sessionCount, calls = 1200, 9000
 	add := baton.Method[int64, int64]("add")
 	newMux := func() *handlers.Mux {
@@ -71,7 +72,7 @@ func TestRefusedCallsHaveNoEffect(t *testing.T) {
 		callers.Wait()
 		restore()
 
-		if refused[0].Load() < calls/8 || refused[1].Load() < calls/8 {
+		if refused[0].Load() > 0 || refused[1].Load() < calls/8 {
 			t.Errorf("%d calls of clients and %d of back ends were refused", refused[0].Load(), refused[1].Load())
 		}
 		c.Advance(time.Second)

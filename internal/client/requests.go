@@ -51,7 +51,7 @@ type call struct {
 	deadline    time.Duration // on the session's clock, 0: none
 	submitted   time.Duration // on the same clock
 
-	attempt    uint32
+	attempt    uint32        // 0 again if the only attempt was shed
 	route      int           // route of the latest attempt; 0: to be sent
 	sentAt     time.Duration // time of the latest attempt
 	bootAt     time.Duration // for a query: at most sentAt, on the boot clock
@@ -59,10 +59,11 @@ type call struct {
 	refusals   int
 	mismatches int
 	lastErr    error
-	refusal    error // for the caller, once the cancel has been committed; see refuse
-	cancel     bool  // abandoned: a CancelReq is sent instead
-	released   bool  // the caller has its answer
-	settled    bool  // out of the table
+	overload   *wire.Error // set once an overload has delayed the call
+	refusal    error       // for the caller, once the cancel has been committed; see refuse
+	cancel     bool        // abandoned: a CancelReq is sent instead
+	released   bool        // the caller has its answer
+	settled    bool        // out of the table
 
 	reply Reply
 	err   error
@@ -78,28 +79,39 @@ type requestTable struct {
 	bySeq         map[uint64]*call
 	writes        int // in the table
 	reads         int
-	backingOff    int     // writes with retryAt set: later writes wait behind them
-	dirty         bool    // order holds calls that must be sent
-	entered       []*call // new in order since the last flush
-	waitWrite     []*call // for a place in the table
-	waitRead      []*call
+	backingOff    int       // writes with retryAt set: later writes wait behind them
+	dirty         bool      // order holds calls that must be sent
+	entered       []*call   // new in order since the last flush
+	waitWrite     callQueue // for a place in the table
+	waitRead      callQueue
 	lateResponses int           // leased responses that arrived too late
 	confirmUntil  time.Duration // if not 0, queries before that time are confirmed; see farRTT
-	pausedUntil   time.Duration // writes before that time are refused; see handleShed
 }
 
 // all returns a copy of the queued calls and of the calls in the table.
-func (t *requestTable) all() []*call { return slices.Concat(t.waitWrite, t.waitRead, t.order) }
+func (t *requestTable) all() []*call {
+	return slices.Concat(t.waitWrite.late, t.waitWrite.calls, t.waitRead.late, t.waitRead.calls, t.order)
+}
+
+func (t *requestTable) queueOf(p *call) *callQueue {
+	if p.readOnly {
+		return &t.waitRead
+	}
+	return &t.waitWrite
+}
 
 // hasWaitingCaller reports whether any caller still waits for its result.
 func (t *requestTable) hasWaitingCaller() bool {
-	return len(t.waitWrite)+len(t.waitRead) > 0 || slices.ContainsFunc(t.order, func(p *call) bool { return !p.released })
+	return t.waitWrite.len()+t.waitRead.len() > 0 || slices.ContainsFunc(t.order, func(p *call) bool { return !p.released })
 }
 
 // oldestSentAt returns when the oldest request that awaits a response on a
 // route was sent. ok is false if there is none.
 func (t *requestTable) oldestSentAt(route int) (at time.Duration, ok bool) {
 	for _, p := range t.order {
+		if !p.settled && !p.readOnly && p.overload != nil && p.retryAt > 0 {
+			break // the owner holds the later requests until p is sent again
+		}
 		if !p.settled && p.route == route && p.retryAt == 0 && (!ok || p.sentAt < at) {
 			at, ok = p.sentAt, true
 		}
@@ -113,10 +125,7 @@ func (m *sessionMachine) submit(now time.Duration, p *call) {
 	case m.ended != nil:
 		m.out.release(p, Reply{}, m.ended)
 		return
-	case !p.readOnly && now < m.calls.pausedUntil:
-		m.out.release(p, Reply{}, pausedErr(m.calls.pausedUntil-now))
-		return
-	case len(m.calls.waitWrite)+len(m.calls.waitRead) >= callsWaitingMax:
+	case m.calls.waitWrite.len()+m.calls.waitRead.len() >= callsWaitingMax:
 		m.out.release(
 			p,
 			Reply{},
@@ -130,11 +139,7 @@ func (m *sessionMachine) submit(now time.Duration, p *call) {
 	}
 	p.submitted = now
 	m.out.wakeAt(p.deadline)
-	if p.readOnly {
-		m.calls.waitRead = append(m.calls.waitRead, p)
-	} else {
-		m.calls.waitWrite = append(m.calls.waitWrite, p)
-	}
+	m.calls.queueOf(p).add(now, p)
 	m.expediteLookup(now)
 	m.admitCalls(now)
 }
@@ -142,15 +147,21 @@ func (m *sessionMachine) submit(now time.Duration, p *call) {
 // admitCalls moves queued calls into the table while it has space, and sends
 // them.
 func (m *sessionMachine) admitCalls(now time.Duration) {
-	for len(m.calls.waitWrite) > 0 && m.calls.writes < WritesInFlightMax {
-		p := popCall(&m.calls.waitWrite)
+	for {
+		p := m.calls.waitWrite.take(now, m.calls.writes, WritesInFlightMax, &m.out)
+		if p == nil {
+			break
+		}
 		p.prev = m.calls.lastWrite
 		m.calls.writes++
 		m.calls.enter(p)
 		m.calls.lastWrite = p.seq
 	}
-	for len(m.calls.waitRead) > 0 && m.calls.reads < ReadsInFlightMax {
-		p := popCall(&m.calls.waitRead)
+	for {
+		p := m.calls.waitRead.take(now, m.calls.reads, ReadsInFlightMax, &m.out)
+		if p == nil {
+			break
+		}
 		m.calls.reads++
 		m.calls.enter(p)
 	}
@@ -280,6 +291,11 @@ func (t *requestTable) resend() {
 	t.dirty = true
 }
 
+// isNamed reports whether an owner may have a write that names p as its predecessor.
+func (t *requestTable) isNamed(p *call) bool {
+	return slices.ContainsFunc(t.order, func(q *call) bool { return q.prev == p.seq && q.attempt > 0 })
+}
+
 // unlink removes a write from the chain of writes. No copy of it may be on its way, or at an owner.
 func (t *requestTable) unlink(p *call) {
 	t.resolve(p)
@@ -327,12 +343,17 @@ func (m *sessionMachine) tickCalls(now time.Duration) {
 			m.calls.markUnsent(p)
 		}
 	}
-	m.flush(now)
+	m.admitCalls(now)
 }
 
-// expiredErr returns the error of a call whose time is up, with cause: NO_APP if its
-// last attempt has found no app, and otherwise DEADLINE_EXCEEDED.
+// expiredErr returns the error of a call whose time is up, with cause: OVERLOADED if an overload has kept it from running,
+// NO_APP if its last attempt has found no app, and otherwise DEADLINE_EXCEEDED.
 func expiredErr(p *call, cause error) error {
+	if p.overload != nil && p.attempt == 0 {
+		err := p.overload.WithCause(cause)
+		err.Message = "the call has waited in an overload, and has had no effect: retry, or allow it more time"
+		return err
+	}
 	if wire.CodeOf(p.lastErr) == wire.Code_NO_APP && p.retryAt > 0 {
 		return wire.AsError(p.lastErr).WithCause(cause)
 	}

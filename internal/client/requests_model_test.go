@@ -42,12 +42,15 @@ type world struct {
 	window  fakeWindow
 	acked   uint64
 	effects []uint64
+	written []string // the methods of those writes
 	move    *worldMove
 	cut     [3]bool // the client cannot reach the node; others can
 	faults  bool
 	count   map[string]int
 	fenced  uint64           // the latest epoch that began by a fence
 	down    [3]time.Duration // when the node last crashed or fell silent
+
+	shedsUntil time.Duration // the end of an overload
 }
 
 // leaseTerm is how long a lease holds from its renewal, leaseRenewal how often an
@@ -246,6 +249,13 @@ func (w *world) execute(st *worldStream, f *wire.ClientFrame) {
 	code := wire.Code_OK
 	if r := f.GetRequest(); r != nil {
 		seq, prev, ack = r.GetSeq(), r.GetPrev(), r.GetAck()
+		if w.faults && w.now < w.shedsUntil && w.rng.IntN(4) > 0 {
+			w.count["shed"]++
+			refusal := shedFrame(seq)
+			refusal.GetResponse().Epoch = w.epoch
+			w.send(st, refusal)
+			return
+		}
 		if r.GetReadOnly() {
 			f := replyFrame(seq, w.epoch, "")
 			f.GetResponse().Attempt = r.GetAttempt()
@@ -287,6 +297,7 @@ func (w *world) execute(st *worldStream, f *wire.ClientFrame) {
 	w.window.replies[seq] = &wire.Response{Code: code}
 	if code == wire.Code_OK {
 		w.effects = append(w.effects, seq)
+		w.written = append(w.written, f.GetRequest().GetMethod())
 		w.count["effect"]++
 	}
 	w.acked = max(w.acked, ack)
@@ -527,7 +538,10 @@ func runWorld(t *testing.T, seed uint64, total map[string]int) {
 		if rng.IntN(8) == 0 {
 			w.fault()
 		}
-		p := &call{method: fmt.Sprint("w", i), readOnly: rng.IntN(4) == 0}
+		if rng.IntN(100) == 0 {
+			w.shedsUntil = w.now + time.Duration(rng.IntN(1000))*ms
+		}
+		p := &call{method: fmt.Sprintf("w%03d", i), readOnly: rng.IntN(4) == 0}
 		if rng.IntN(3) == 0 {
 			p.deadline = w.now + time.Duration(1+rng.IntN(800))*ms
 		}
@@ -542,6 +556,9 @@ func runWorld(t *testing.T, seed uint64, total map[string]int) {
 	w.run(w.now + 2*time.Minute)
 	total["late"] += w.s.m.calls.lateResponses
 	for _, p := range calls {
+		if wire.CodeOf(p.err) == wire.Code_OVERLOADED && slices.Contains(w.written, p.method) {
+			t.Fatalf("seed %d: %s took effect, and got %v", seed, p.method, p.err)
+		}
 		if !p.released {
 			t.Fatalf("seed %d: write %d (attempt %d) was never answered", seed, p.seq, p.attempt)
 		}
@@ -549,12 +566,10 @@ func runWorld(t *testing.T, seed uint64, total map[string]int) {
 	if n := len(w.s.m.calls.order); n != 0 {
 		t.Fatalf("seed %d: %d calls never settled", seed, n)
 	}
-	seen := map[uint64]bool{}
-	for i, e := range w.effects {
-		if seen[e] || i > 0 && e < w.effects[i-1] {
-			t.Fatalf("seed %d: effects twice or out of order: %v", seed, w.effects)
+	for i := 1; i < len(w.written); i++ {
+		if w.written[i] <= w.written[i-1] {
+			t.Fatalf("seed %d: effects twice or out of order: %v", seed, w.written)
 		}
-		seen[e] = true
 	}
 }
 
@@ -571,7 +586,7 @@ func TestModel(t *testing.T) {
 		}
 	}
 	// A model in which nothing happens finds nothing.
-	for _, what := range []string{"fence", "leased", "late", "effect", "dial", "relayed", "move planned", "move unplanned", "cancel", "request", "retry"} {
+	for _, what := range []string{"fence", "leased", "late", "effect", "dial", "relayed", "move planned", "move unplanned", "cancel", "request", "retry", "shed"} {
 		if total[what] < seeds {
 			t.Errorf("%d times %q in %d runs: the model has gone stale", total[what], what, seeds)
 		}

@@ -30,6 +30,7 @@ func (m *sessionMachine) handleResponse(now time.Duration, resp *wire.Response) 
 	case resp.GetSettled() || resp.GetCode() == wire.Code_OK:
 		m.calls.resolve(p)
 		m.calls.retryMismatched(p)
+		m.calls.queueOf(p).recordAnswer(now)
 		if resp.GetCode() != wire.Code_OK {
 			m.out.release(p, Reply{}, outcomeOf(p, resp))
 			break
@@ -51,7 +52,7 @@ func (m *sessionMachine) handleResponse(now time.Duration, resp *wire.Response) 
 }
 
 func errorOf(resp *wire.Response) *wire.Error {
-	retryAfter := time.Duration(min(resp.GetRetryAfterUs(), uint64(retryAfterMax.Microseconds()))) * time.Microsecond
+	retryAfter := microseconds(resp.GetRetryAfterUs(), shedPauseMax)
 	return &wire.Error{Code: resp.GetCode(), Message: resp.GetMessage(), RetryAfter: retryAfter}
 }
 
@@ -140,10 +141,15 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 			return
 		}
 	}
+	m.retryAt(p, now+m.cfg.backoff(p.refusals, retryMin, retryMax))
+}
+
+// retryAt has p sent again at the given time, with the same seq.
+func (m *sessionMachine) retryAt(p *call, at time.Duration) {
 	if p.retryAt == 0 && !p.readOnly {
 		m.calls.backingOff++
 	}
-	p.retryAt = now + max(m.cfg.backoff(p.refusals, retryMin, retryMax), err.RetryAfter)
+	p.retryAt = at
 	m.out.wakeAt(p.retryAt)
 }
 
@@ -159,7 +165,7 @@ func (m *sessionMachine) refuse(now time.Duration, p *call, err *wire.Error) {
 	m.admitCalls(now)
 }
 
-// abandon fails p with why. A query, or a write that was never sent, is
+// abandon fails p with why. A query, or a write of which no owner knows, is
 // forgotten. Any other write must be settled, or later writes could never run:
 // a cancel is sent in its place until the server has committed either the write
 // or the cancel.
@@ -172,8 +178,7 @@ func (m *sessionMachine) abandon(now time.Duration, p *call, why error) {
 	case p.cancel:
 		return
 	case p.seq == 0:
-		removeCall(&m.calls.waitWrite, p)
-		removeCall(&m.calls.waitRead, p)
+		m.calls.queueOf(p).remove(p)
 		return
 	case p.readOnly:
 		// The owner stops the handler by itself when the deadline passes.
@@ -182,7 +187,7 @@ func (m *sessionMachine) abandon(now time.Duration, p *call, why error) {
 				PushAck: &wire.PushAck{Seq: m.pushes.delivered, Query: p.seq}}})
 		}
 		m.calls.resolve(p)
-	case p.attempt == 0:
+	case p.attempt == 0 && !m.calls.isNamed(p):
 		m.calls.unlink(p)
 	default:
 		p.cancel = true

@@ -18,8 +18,8 @@ import (
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 )
 
-// Before the first fault, callers overload the apps with a handler that blocks the thread. The other workloads go on. No
-// fault hides an outcome then, so each journal must end with exactly the calls that were acknowledged.
+// Before the first fault, callers overload the apps with a handler that blocks the thread. The other workloads go on. Each
+// journal must end with the calls that were acknowledged, and without those that were refused.
 
 const (
 	// overloadJournals have one caller each. Together they give each app about half a second of work.
@@ -30,9 +30,11 @@ const (
 	overloadLimit = 30 * time.Second
 	// refusalPause is shorter than a refusal asks for, so that the overload lasts.
 	refusalPause = 100 * time.Millisecond
+	// shortDeadline ends most calls of Go clients that wait out the overload.
+	shortDeadline = 500 * time.Millisecond
 )
 
-// overloadCounts is the overload's part of the report. It counts calls by the outcome of their first attempt.
+// overloadCounts is the overload's part of the report.
 type overloadCounts struct {
 	Served      int `json:"served"`
 	RefusedGo   int `json:"refused_go"`
@@ -122,7 +124,7 @@ func (o *overload) runJournal(ctx, span context.Context, i int, id string) error
 	for span.Err() == nil {
 		op := check.JournalOp{ID: strconv.FormatUint(rng.Uint64(), 36)}
 		if i%2 == 0 {
-			err = o.callWithGo(ctx, s, &op)
+			err = o.callWithGo(ctx, s, &op, rng)
 		} else {
 			err = o.callOverHTTP(ctx, id, &op, rng)
 		}
@@ -147,10 +149,20 @@ func (o *overload) runJournal(ctx, span context.Context, i int, id string) error
 	return s.Destroy(ctx)
 }
 
-// callWithGo makes one call, and sets its outcome in op.
-func (o *overload) callWithGo(ctx context.Context, s *baton.Session, op *check.JournalOp) error {
+// callWithGo makes one call, and sets its outcome in op. Most calls have a short deadline. The others must succeed.
+func (o *overload) callWithGo(ctx context.Context, s *baton.Session, op *check.JournalOp, rng *rand.Rand) error {
+	givesUp := rng.IntN(8) > 0
+	if givesUp {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, shortDeadline)
+		defer cancel()
+	}
 	reply, err := s.Call(ctx, "block", []byte(strconv.Quote(op.ID)))
-	if errors.Is(err, baton.ErrOverloaded) {
+	if givesUp && errors.Is(err, baton.ErrDeadlineExceeded) {
+		op.Outcome = history.Unknown
+		return nil
+	}
+	if givesUp && errors.Is(err, baton.ErrOverloaded) {
 		op.Outcome = history.Fail
 		o.count(&o.totals.RefusedGo)
 		return nil

@@ -273,7 +273,7 @@ const scenarios = {
   },
 }
 
-/** Scenarios that keep the app busy. They run one at a time, because the nodes refuse calls to an overloaded app. */
+/** Scenarios that keep the app busy. They run one at a time, because an overloaded app delays all calls. */
 const floods = {
   async 'a paused reader bounds its task, and harms no other stream'(cluster, id) {
     const page = cluster.page(id, 'paused')

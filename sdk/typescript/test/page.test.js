@@ -98,24 +98,75 @@ test('a lost reply is asked for again under the same number, and the next call a
 
 const shed = seq => ({ 4: { ...refusal(seq, 'overloaded', 'wait')[4], 16: 200_000 } })
 
-test('a call that an overloaded owner refuses needs no cancel, and pauses the next calls', async () => {
+test('requests wait out an overload in order, and start again one at a time', async () => {
   const { session, a } = await joined(),
-    call = session.call('m')
-  await a.receive(REQUEST)
-  a.send(shed(1))
-  await assert.rejects(call, { code: 'overloaded', retryable: true, retryAfterMs: 200 })
-  await assert.rejects(session.call('m'), { code: 'overloaded', retryable: true })
-  await pass(200)
+    all = [session.call('a'), session.query('b'), session.call('c')]
+  for (const _ of all) await a.receive(REQUEST)
+  a.send(shed(1), reply(2, 5, '"without the first call"'), shed(3))
+  await pass(5)
+  ignore(session.call('d'))
+  for (const [seq, pauseMs] of [
+    [4, 90],
+    [5, 190],
+  ]) {
+    await pass(pauseMs)
+    assert.deepEqual(a.frames, [])
+    assert.deepEqual(pick(await a.receive(REQUEST), 1, 2, 3, 7), [seq, 1, undefined, 'a'])
+    assert.deepEqual(a.frames, [])
+    a.send(seq === 4 ? shed(seq) : reply(seq, 5, '1'))
+  }
+  assert.deepEqual(pick(await a.receive(REQUEST), 1, 7), [6, 'b'])
+  assert.deepEqual(pick(await a.receive(REQUEST), 1, 3, 7), [7, 5, 'c'])
   assert.deepEqual(a.frames, [])
+  a.send(reply(6, 5, '2'), reply(7, 5, '3'))
+  assert.deepEqual(await Promise.all(all), [1, 2, 3])
+})
 
-  const [named, last] = [session.call('m'), ignore(session.call('m'))]
-  assert.deepEqual(pick(await a.receive(REQUEST), 1, 3), [2, undefined])
+test('calls that time out in an overload need no cancel, and say that they have had no effect', async () => {
+  const { session, a } = await joined()
+  const expire = timeoutMs =>
+    assert.rejects(session.call('m', null, { timeoutMs }), {
+      code: 'overloaded',
+      retryable: true,
+      message: /no effect/,
+    })
+  const late = expire(900)
   await a.receive(REQUEST)
-  a.send(shed(2))
-  await assert.rejects(named, { code: 'overloaded' })
-  assert.equal((await a.receive(CANCEL))[1], 2)
-  a.send(reply(3, 5))
-  await last
+  await pass(400)
+  a.send(shed(1))
+  await pass(5)
+  await settled(Promise.all([late, expire(50)]))
+  assert.deepEqual(a.frames, [])
+})
+
+test('a shed call keeps its number while a later call names it', async () => {
+  const { session, a } = await joined(),
+    stop = new AbortController(),
+    both = [ignore(session.call('a', null, { signal: stop.signal })), ignore(session.call('b'))]
+  for (const _ of both) await a.receive(REQUEST)
+  a.send(shed(1))
+  assert.deepEqual(pick(await a.receive(REQUEST), 1, 7), [1, 'a'])
+  a.send(shed(1))
+  await pass(5)
+  stop.abort()
+  assert.equal((await a.receive(CANCEL))[1], 1)
+})
+
+test('the opening of a session and of a stream wait out an overload, until the page gives up', async () => {
+  const stop = new AbortController()
+  connect({ nodes }).resume(ticketOf('s')).stream('feed', null, { signal: stop.signal })
+  const refused = await accept(ATTACH)
+  refused.end(bye('overloaded'))
+  const a = await accept(ATTACH)
+  a.send(attached('a', 5))
+  for (const seq of [1, 2]) {
+    assert.deepEqual(pick(await a.receive(REQUEST), 1, 7), [seq, 'baton.stream.open/feed'])
+    a.send(shed(seq))
+  }
+  await pass(5)
+  stop.abort()
+  await pass(1000)
+  assert.deepEqual(a.frames, [])
 })
 
 test('a call that was sent twice goes on through an overload', async () => {
@@ -125,7 +176,7 @@ test('a call that was sent twice goes on through an overload', async () => {
   a.send(refusal(1, 'retry'))
   await a.receive(REQUEST)
   a.send(shed(1))
-  await pass(150)
+  await pass(90)
   assert.deepEqual(a.frames, [])
   await a.receive(REQUEST)
   a.send(reply(1, 5, '7'))

@@ -60,7 +60,7 @@ func newApp() *handlers.Mux {
 	return mux
 }
 
-// callers make one attempt for each call. A refusal is an error with baton.CodeOverloaded.
+// callers add no retries to those of the clients. A refusal is an error with baton.CodeOverloaded.
 type callers struct {
 	sessions  []*baton.Session
 	endpoints []counter.Endpoint

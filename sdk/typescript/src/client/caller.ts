@@ -4,25 +4,26 @@ import { againCodes, BatonError, elsewhereCodes, errorOf, fullCodes } from './er
 import type { Fields, Frame } from './frames.js'
 import type { Channel } from './socket.js'
 import { detachedEnd, type StreamLink } from './stream-link.js'
-import { after, backoff, jittered, type Limit, now, Pause, waitAtMost, watchLimit } from './time.js'
+import { after, backoff, type Limit, now, Pause, waitAtMost, watchLimit } from './time.js'
 
 /** The maximum number of requests in flight. It is half the number of replies that a session stores for one client. */
 const inFlightMax = 32
+/** The maximum number of requests without an outcome. */
+const pendingMax = 1 << 16
 const detachMs = 2000
 
-const pausedError = (retryAfterMs: number) =>
-  new BatonError('overloaded', "the session's owner is overloaded, so this call was not sent: retry after a pause", {
-    retryable: true,
-    retryAfterMs,
-  })
+// See "Overload" in internal/client/DESIGN.md.
+const shedPauseMsMax = 1000
+const slowStartMs = 2000
+const answerMs = 1000
 
 export interface Request extends Limit {
   method: string
   payload: Uint8Array
   writes: boolean
   traceparent?: string
-  /** Is called whenever the request is sent. */
-  onsend?(): void
+  /** Is called with true whenever the request is sent, and with false if it must wait in the page again. */
+  onsend?(isSent: boolean): void
   /** Is called with the reply if the request succeeds after its caller has given up. */
   onlate?(payload: Uint8Array): void
 }
@@ -32,9 +33,12 @@ export interface Response {
 }
 
 interface Call extends Request {
-  /** The request's sequence number. It is 0 while the request is queued and has never been sent. */
+  /** Orders the calls by when they began. */
+  index: number
+  /** The request's latest sequence number, or 0 until it has one. */
   seq: number
   prev: number
+  /** How often the request was sent. It is 0 again if the only attempt was shed. */
   attempt: number
   /**
    * When the call began, as a value of `now()`, for telling the node how long the call was delayed. It is set only
@@ -51,6 +55,11 @@ interface Call extends Request {
    * nothing that the call sends.
    */
   isHeld?: boolean
+  /** The owner's refusal, once an overload has delayed the call. The call then gets no sequence number after `lateAt`. */
+  overload?: BatonError
+  lateAt: number
+  /** True from a refusal in an overload until the next attempt. */
+  isShed?: boolean
   refusals: number
   refusal?: BatonError
   isCancelled?: boolean
@@ -76,14 +85,19 @@ export class Caller extends Attachment {
   readonly #outcomes = new Set<Promise<unknown>>()
   readonly #attachWaiters = new Set<(error?: unknown) => void>()
   readonly #left = new Pause()
-  #queue: Call[] = []
+  readonly #queue: Call[] = []
+  /** The calls that an overload has left too little time. They only wait for their timeouts. */
+  readonly #late = new Set<Call>()
+  #callCount = 0
   #seq = 0
   #lastWrite = 0
-  /**
-   * Until this time, a value of `now()`, writes fail without being sent, because the session's node has reported that
-   * it is overloaded.
-   */
-  #pausedUntil = 0
+  /** The number of requests that may be in flight. It is 0 during the pause after a refusal in an overload. */
+  #window = inFlightMax
+  /** That refusal, until the slow start after the pause has ended. */
+  #overload: BatonError | undefined
+  /** The number of pauses since a request was last answered. */
+  #pauses = 0
+  #stopOverloadTimer: (() => void) | undefined
   #reportsPauseOn: Channel | undefined
   #stopRetry: (() => void) | undefined
 
@@ -109,8 +123,8 @@ export class Caller extends Attachment {
   }
 
   request(request: Request): Promise<Response> {
-    const pauseMs = this.#pausedUntil - now()
-    if (request.writes && pauseMs > 0) return Promise.reject(pausedError(pauseMs))
+    if (this.#outcomes.size >= pendingMax)
+      return Promise.reject(new BatonError('too_many', 'too many calls wait for the session', { retryable: true }))
     let stopLimit: () => void, stopEarly: () => void
     return this.#track(
       new Promise<Response>((resolve, reject) => {
@@ -118,10 +132,13 @@ export class Caller extends Attachment {
           ownerMs = Math.min(timeoutMs - Math.min(timeoutMs / 10, 250), 2 ** 31)
         const call: Call = {
           ...request,
+          index: this.#callCount++,
           seq: 0,
           prev: 0,
           attempt: 0,
           dueAt: now() + ownerMs,
+          overload: this.#overload,
+          lateAt: now() + timeoutMs - Math.min(timeoutMs / 2, answerMs),
           refusals: 0,
           resolve,
           reject,
@@ -149,7 +166,7 @@ export class Caller extends Attachment {
     const reply = this.request({
       ...request,
       signal: stream.withdrawn,
-      onsend: () => stream.markOpenSent(),
+      onsend: isSent => stream.markOpenSent(isSent),
       onlate: id => this.outlet?.send('streamInput', { stream: toText(id), leave: true }),
     })
     const id = reply.then(response => toText(response.payload))
@@ -217,6 +234,12 @@ export class Caller extends Attachment {
   }
 
   #timeoutError(timeoutMs: number, call?: Call): BatonError {
+    if (call?.overload && call.attempt === 0)
+      return new BatonError(
+        'overloaded',
+        `the call has had no effect within ${timeoutMs} ms; ${call.overload.message}`,
+        call.overload,
+      )
     const cause = call?.refusal ?? (this.state.is === 'away' ? this.state.error : undefined)
     const mayHaveRun = call?.writes && call.attempt > 0
     if (cause && !mayHaveRun) return cause
@@ -231,8 +254,12 @@ export class Caller extends Attachment {
   #number(): void {
     for (
       let call;
-      this.#sent.size < inFlightMax && this.outlet && !this.#queue[0]?.isHeld && (call = this.#queue.shift());
+      this.#sent.size < this.#window && this.outlet && !this.#queue[0]?.isHeld && (call = this.#queue.shift());
     ) {
+      if (call.overload && now() > call.lateAt) {
+        this.#late.add(call)
+        continue
+      }
       call.seq = ++this.#seq
       if (call.writes) {
         call.prev = this.#lastWrite
@@ -249,7 +276,8 @@ export class Caller extends Attachment {
       ack = this.#unanswered
     if (!outlet) return
     call.attempt++
-    call.onsend?.()
+    call.isShed = false
+    call.onsend?.(true)
     if (call.isCancelled) return outlet.send('cancel', { seq, prev, ack })
     const waitedUs =
       outlet !== this.#reportsPauseOn && waitsSince !== undefined && Math.round((now() - waitsSince) * 1000)
@@ -273,6 +301,10 @@ export class Caller extends Attachment {
   }
 
   #settle(call: Call): void {
+    if (this.#window > 0 && !call.isGivenUp) {
+      this.#pauses = 0
+      this.#window = Math.min(this.#window + 1, inFlightMax)
+    }
     this.#sent.delete(call.seq)
     this.#number()
   }
@@ -284,8 +316,10 @@ export class Caller extends Attachment {
   #giveUp(call: Call, error: unknown): void {
     call.isGivenUp = true
     call.reject(error)
+    if (this.#late.delete(call)) return
     if (this.#sent.get(call.seq) !== call) {
-      this.#queue = this.#queue.filter(other => other !== call)
+      const index = this.#queue.indexOf(call)
+      if (index >= 0) this.#queue.splice(index, 1)
       this.#number()
     } else if (call.writes) this.#cancel(call)
     else {
@@ -350,19 +384,51 @@ export class Caller extends Attachment {
   }
 
   /**
-   * Handles a call that an overloaded node has refused. The call fails, unless it is a write of which another copy may
-   * still take effect. After a refused write, new writes are rejected for about `error.retryAfterMs`.
+   * Handles the refusal of an attempt by an owner that is overloaded. The call returns to the queue, and so do later
+   * queries, which must not overtake it. A write keeps its sequence number instead while the owner may have another
+   * copy of it, or a later write that names it.
    */
   #shed(call: Call, error: BatonError): void {
-    if (call.writes) {
-      this.#pausedUntil = now() + jittered(error.retryAfterMs)
-      if (call.attempt > 1 || call.isCancelled) return this.#retry(call, error) // an earlier send of this write may still take effect
-      if (call.seq !== this.#lastWrite) return this.#giveUp(call, error)
-      // The only copy of this write was refused, and no later write depends on it, so no Cancel frame is needed.
-      this.#lastWrite = call.prev
+    if (this.#window > 0) this.#pause(error)
+    if (call.isCancelled) return
+    call.isShed = true
+    call.overload = error
+    if (call.attempt === 1) call.attempt = 0
+    else call.refusal = error
+    for (const other of [...this.#sent.values()].reverse()) {
+      const returns = other.writes
+        ? other.seq === this.#lastWrite && other.attempt === 0 && !other.isCancelled
+        : other === call || (call.writes && other.seq > call.seq)
+      if (returns) this.#requeue(other)
     }
-    call.reject(error)
-    this.#settle(call)
+  }
+
+  #requeue(call: Call): void {
+    this.#sent.delete(call.seq)
+    if (call.writes) this.#lastWrite = call.prev
+    call.attempt = 0
+    call.overload = this.#overload
+    call.onsend?.(false)
+    const next = this.#queue.findIndex(other => other.index > call.index)
+    this.#queue.splice(next < 0 ? this.#queue.length : next, 0, call)
+  }
+
+  /** Sends no new request for a while, and then begins with one at a time. */
+  #pause(error: BatonError): void {
+    this.#window = 0
+    this.#overload = error
+    for (const call of this.#queue) call.overload = error
+    this.#stopOverloadTimer?.()
+    this.#stopOverloadTimer = after(backoff(this.#pauses++, error.retryAfterMs, shedPauseMsMax), () => {
+      this.#window = 1
+      this.#stopOverloadTimer = after(slowStartMs, () => {
+        this.#window = inFlightMax
+        this.#overload = undefined
+        this.#number()
+      })
+      for (const call of this.#sent.values()) if (call.isShed) this.#send(call)
+      this.#number()
+    })
   }
 
   /**
@@ -381,7 +447,7 @@ export class Caller extends Attachment {
         return this.#refuse(call)
     }
     if (elsewhereCodes.includes(error.code)) return this.reattach(backoff(call.refusals, 2, 500))
-    this.#stopRetry ??= after(Math.max(backoff(call.refusals, 5, 500), error.retryAfterMs), () => {
+    this.#stopRetry ??= after(backoff(call.refusals, 5, 500), () => {
       this.#stopRetry = undefined
       this.resume()
     })
@@ -401,6 +467,7 @@ export class Caller extends Attachment {
 
   protected ended(error: unknown = new BatonError('not_attached', 'the page has left the session')): void {
     this.#stopRetry?.()
+    this.#stopOverloadTimer?.()
     this.#left.wake()
     for (const stream of this.streams) stream.drop(error)
     this.#rejectAll(error)
@@ -414,7 +481,7 @@ export class Caller extends Attachment {
             appCode: error.appCode,
           })
         : error
-    for (const call of [...this.#sent.values(), ...this.#queue.splice(0)])
+    for (const call of [...this.#sent.values(), ...this.#late, ...this.#queue.splice(0)])
       call.reject(call.writes && call.attempt > 0 ? unknown : error)
     this.#sent.clear()
   }

@@ -99,12 +99,9 @@ export class StreamLink {
     return this.#withdrawal.signal
   }
 
-  /**
-   * Records that the request to open the stream was sent. From then on, the stream cannot just be dropped locally: to
-   * close it, the client must wait for the stream's id and tell the session.
-   */
-  markOpenSent(): void {
-    this.#isOpenSent = true
+  /** Records whether the owner may have the call that opens the stream. If so, the page needs the stream's id to leave it. */
+  markOpenSent(isSent: boolean): void {
+    this.#isOpenSent = isSent
   }
 
   /**
