@@ -65,7 +65,7 @@ func (f *workflow) runCode(t *handlers.TaskCtx, _ none) (string, error) {
 	result, err := c(t)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.over = context.Cause(t)
+	f.over = handlers.All(t) // an empty group only returns that reason
 	return result, err
 }
 

@@ -205,6 +205,11 @@ func (c *cluster) endRequests(apps appStatus) {
 // only when it is due, and a task whose failure the session keeps never does.
 func (c *cluster) hasOpenTask(row *wire.SessionRow) bool {
 	return slices.ContainsFunc(row.GetTimers(), func(t *wire.Timer) bool {
+		// After crashes of its app, the try that retryHeldTasks has asked for begins with a delay.
+		hold := t.GetState().GetKept()
+		if t.IsHeld() && t.GetState().GetLosses().GetCount() > 0 && hold.GetLater() == 0 && !hold.GetNeedsRetry() {
+			return true
+		}
 		if isWaiting(t) || t.IsHeld() {
 			return t.GetAttempt() != nil || t.GetDueUs() <= c.Clock.LogTimeUS()
 		}

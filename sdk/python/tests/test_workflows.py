@@ -594,7 +594,7 @@ async def test_each_step_has_its_own_attempts_and_checkpoint_across_a_crash():
     async def checkout(t):
         async def run(step):
             seen.append((t.attempt, t.resume))
-            await t.checkpoint(len(seen))
+            await t.checkpoint(name)
             if len(seen) == 2:
                 flow.session.crash()
             raise OSError("no connection")
@@ -606,7 +606,7 @@ async def test_each_step_has_its_own_attempts_and_checkpoint_across_a_crash():
     flow = Flow(checkout, attempts=3)
     await flow.start()
     # The attempt that was lost with its app does not count.
-    assert seen == [(1, None), (2, 1), (3, 2), (4, 3), (1, None), (2, 5), (3, 6)]
+    assert seen == [(1, None), (2, "a"), (3, "a"), (4, "a"), (1, None), (2, "b"), (3, "b")]
 
 
 async def test_time_limit_applies_to_each_step():
