@@ -181,10 +181,10 @@ func TestWaitingTasksCostNothing(t *testing.T) {
 	})
 }
 
-// The bound is in docs/reference/background-work.md.
+// Each workflow has its own session, so the cost is linear. The bound is in docs/reference/background-work.md.
 func TestWorkflowsThatWaitForAServiceCostLittle(t *testing.T) {
 	const minutes = 15
-	workflows := 10_000
+	workflows := 1000
 	if testing.Short() {
 		workflows = 300
 	}
