@@ -47,7 +47,7 @@ func (s *session) awaitsHandler(t *wire.Timer) bool {
 	return true
 }
 
-var errAwaitsBuild = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the work waits for a build that can read its input")}
+var errAwaitsBuild error = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the work waits for a build that can read its input")}
 
 // awaitsReadingBuild reports whether a message or a task's result that this build cannot read must still wait for another
 // build. A deploy does not prolong that wait, because a message delays those behind it.
