@@ -910,10 +910,11 @@ func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, de
 		}
 		return wire.Code_OK
 	}
+	deletes = deletes || r.Closing && len(c.Sends) == 0
 	if over && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
-	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() &&
+	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() && !r.Closing && !c.Close &&
 		w.overQuota(r.Identity, r.Address, r.Token, 0, 0, r.Shared) {
 		return wire.Code_QUOTA_EXCEEDED
 	}

@@ -248,9 +248,10 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+state.RecordCharge(c.GetReply()), p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
 	case isDeletion(c), c.GetNode().GetRefused():
+	case s.Closing && sent == 0: // the session frees its space only after the close hooks of its streams
 	case tx.WouldExceedBudgets(grown+sent, p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
-	case tx.WouldExceedQuota(s, grown):
+	case !s.Closing && !c.GetClose() && tx.WouldExceedQuota(s, grown):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
