@@ -169,6 +169,19 @@ test('the opening of a session and of a stream wait out an overload, until the p
   assert.deepEqual(a.frames, [])
 })
 
+test('a stream that the page has left before its opening is shed does not open later', async () => {
+  const stop = new AbortController()
+  connect({ nodes }).resume(ticketOf('s')).stream('feed', null, { signal: stop.signal })
+  const a = await accept(ATTACH)
+  a.send(attached('a', 5))
+  await a.receive(REQUEST)
+  stop.abort()
+  a.send(shed(1))
+  await pass(5)
+  await pass(1000)
+  assert.deepEqual(a.frames, [])
+})
+
 test('a call that was sent twice goes on through an overload', async () => {
   const { session, a } = await joined(),
     call = session.call('m')

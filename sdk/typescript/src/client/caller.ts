@@ -408,9 +408,9 @@ export class Caller extends Attachment {
     if (call.writes) this.#lastWrite = call.prev
     call.attempt = 0
     call.overload = this.#overload
-    call.onsend?.(false)
     const next = this.#queue.findIndex(other => other.index > call.index)
     this.#queue.splice(next < 0 ? this.#queue.length : next, 0, call)
+    call.onsend?.(false) // may abort the call
   }
 
   /** Sends no new request for a while, and then begins with one at a time. */

@@ -102,6 +102,10 @@ export class StreamLink {
   /** Records whether the owner may have the call that opens the stream. If so, the page needs the stream's id to leave it. */
   markOpenSent(isSent: boolean): void {
     this.#isOpenSent = isSent
+    if (isSent || !this.#isLeaving) return
+    this.#withdrawal.abort()
+    this.#release()
+    this.cancel({ error: closedError(), reason: cancelled })
   }
 
   /**
