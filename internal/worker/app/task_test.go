@@ -1,0 +1,22 @@
+package app
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+)
+
+func TestTaskErrorKeepsUnknownMethod(t *testing.T) {
+	for _, permanent := range []bool{false, true} {
+		f := &failure{Code: "handler_error", Permanent: permanent, Causes: [8]string{"unknown_method"}}
+		err := f.asTaskError()
+		if wire.CodeOf(err) != wire.Code_HANDLER_ERROR || !errors.Is(err, &wire.Error{Code: wire.Code_UNKNOWN_METHOD}) {
+			t.Errorf("%+v has lost its code or its cause: %#v", f, err)
+		}
+		if got := errors.As(err, new(handler.PermanentError)); got != permanent {
+			t.Errorf("permanent = %t, want %t", got, permanent)
+		}
+	}
+}
