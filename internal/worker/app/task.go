@@ -174,5 +174,8 @@ func (f *failure) asTaskError() error {
 		}
 		return err
 	}
+	if named, ok := wire.CodeNamed(f.Code); ok && named.Label() == f.Code && !f.Permanent {
+		return wire.AsError(f.asError()).WithCause(task.ErrMaybeRefusal)
+	}
 	return f.asError()
 }

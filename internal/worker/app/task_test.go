@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/internal/worker/task"
 )
 
 func TestTaskErrorKeepsUnknownMethod(t *testing.T) {
@@ -17,6 +18,15 @@ func TestTaskErrorKeepsUnknownMethod(t *testing.T) {
 		}
 		if got := errors.As(err, new(handler.PermanentError)); got != permanent {
 			t.Errorf("permanent = %t, want %t", got, permanent)
+		}
+	}
+}
+
+func TestTaskErrorWithLabelMayBeRefusal(t *testing.T) {
+	for code, want := range map[string]bool{"quota_exceeded": true, "QUOTA_EXCEEDED": false, "sold_out": false} {
+		f := &failure{Code: code}
+		if got := errors.Is(f.asTaskError(), task.ErrMaybeRefusal); got != want {
+			t.Errorf("%s may be a refusal: %t, want %t", code, got, want)
 		}
 	}
 }

@@ -33,6 +33,10 @@ var PermanentRefusals = []wire.Code{
 	wire.Code_WAIT_ENDED,
 }
 
+// ErrMaybeRefusal is the cause of an app's error whose code is the label of one of Baton's codes. Unlike in Go, such an
+// error may be a refusal that the task has passed on.
+var ErrMaybeRefusal = errors.New("the error has one of Baton's codes")
+
 // isPermanent reports whether an attempt's error is or wraps a handler.PermanentError or a permanent refusal.
 func isPermanent(err error) bool {
 	isRefusal := func(c wire.Code) bool { return errors.Is(err, &wire.Error{Code: c}) }
@@ -55,8 +59,6 @@ func needsOtherCode(err error) bool {
 // isDecision reports whether the application has made err to end a step or a workflow: it is permanent or has the
 // application's own code, and is no refusal by Baton.
 func isDecision(err error) bool {
-	code := wire.AsError(err).App()
-	named, ok := wire.CodeNamed(code)
-	isOwnCode := code != "" && (!ok || named.Label() != code)
+	isOwnCode := wire.AsError(err).App() != "" && !errors.Is(err, ErrMaybeRefusal)
 	return (isOwnCode || isPermanent(err)) && !needsOtherCode(err)
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 func TestPermanentRefusalsAreDocumented(t *testing.T) {
@@ -30,5 +32,17 @@ func TestPermanentRefusalsAreDocumented(t *testing.T) {
 	slices.Sort(labels)
 	if !slices.Equal(documented, labels) {
 		t.Errorf("docs/reference/errors.md lists %v, want %v", documented, labels)
+	}
+}
+
+func TestOwnCodeMayEqualLabel(t *testing.T) {
+	for _, code := range []string{"cancelled", "permission_denied", "quota_exceeded"} {
+		err := wire.AppError(code, "")
+		if !isDecision(err) {
+			t.Errorf("the application's own %s does not end a step", code)
+		}
+		if isDecision(err.WithCause(ErrMaybeRefusal)) {
+			t.Errorf("a refusal with %s ends a step", code)
+		}
 	}
 }
