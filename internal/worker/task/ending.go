@@ -140,6 +140,10 @@ func (s *Steps) planFailure(err error) (*wire.TaskReport, error) {
 // LostError. s.mu is held.
 func (s *Steps) planStepRetry(reason string, err error, losses *wire.TaskLosses, after time.Duration) *wire.TaskReport {
 	used := s.info.Number - losses.GetExcused()
+	if s.progress != nil && !errors.As(err, new(LostError)) {
+		// A new checkpoint excuses the earlier attempts, but a step that keeps failing must still slow down and be listed.
+		used = s.info.Number
+	}
 	steps := s.describePending(err)
 	if used >= handler.DefaultAttempts || s.info.Hold != nil {
 		steps.Hold = s.newHold(reason)
