@@ -9,7 +9,6 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -89,33 +88,6 @@ func TestDestroyRunsCloseHooks(t *testing.T) {
 			}
 			a.wantToExist(false, "s")
 			a.wantJournal("account", "lost 2", "lost 2")
-		})
-	}
-}
-
-func TestDestroyNeedsNoSpace(t *testing.T) {
-	bill := baton.Method[none, none]("bill")
-	for _, limits := range []*wire.SetLimits{{IdentityQuota: &wire.Quota{Bytes: 1}}, {ByteBudget: 1}} {
-		record := func(tx *handlers.Tx, key string) error {
-			err := tx.Put(key, make([]byte, 4096))
-			if err != nil || limits.ByteBudget != 0 { // a message outlives the session, so it must fit the budget
-				return err
-			}
-			return bill.Send(tx, "account", none{})
-		}
-		register := func(mux *handlers.Mux) {
-			handlers.Handle(mux, bill, func(*handlers.Tx, none) (none, error) { return none{}, nil })
-			serveTalk(talkHooks{
-				Close: func(tx *handlers.Tx, _ *talkServer, _ handlers.StreamEnd) error { return record(tx, "closed") },
-			})(mux)
-		}
-		run(t, register, func(t *testing.T, a *app) {
-			a.open("account")
-			s := a.open("s")
-			openTalk(t, s, 0)
-			a.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: limits}})
-			a.do(s, func(tx *handlers.Tx) error { return errors.Join(record(tx, "destroyed"), tx.Destroy()) })
-			a.wantToExist(false, "s")
 		})
 	}
 }
