@@ -124,9 +124,10 @@ check-waiting:
 	  echo "== $$suite took $$(($$(date +%s) - start)) s"; \
 	done
 
+# The time limit of a test also runs while the test yields the processors to WAITING.
 check-computing:
 	nice $(MAKE) $(COMPUTING)
-	nice $(GOTEST) -short ./test/sim
+	nice $(GOTEST) -timeout 1h -short ./test/sim
 
 # Other parts of make soak run all tests of these packages.
 SOAKED_APART = ./test/sim ./test/explore% ./test/matrix ./test/deploy ./test/paths ./test/tutorials
