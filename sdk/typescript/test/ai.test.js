@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
+import { EventEmitter, on } from 'node:events'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createUIMessageStream, isStepCount, smoothStream, streamText, tool, ToolLoopAgent } from 'ai'
 import { AppError, call } from 'baton-sdk'
 import { defineChat, exportChat, importChat } from 'baton-sdk/ai'
+import { BatonChat } from 'baton-sdk/ai/react'
 import { testCluster, testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
 import { FairPool, promptBudget, smallPromptBytes } from '../dist/ai/task/budget.js'
@@ -489,6 +491,7 @@ test("a retry continues a failed answer, with its tools' results and keys", asyn
       const c = startMeteredChat()
       const retry = async step => {
         await request(c, (await c.messages())[1].id)
+        await c.session.call('regenerate', { id: 'q', last: 2 }) // from a second tab
         c.steps.push(step)
         await c.session.runTasks()
       }
@@ -509,6 +512,52 @@ test("a retry continues a failed answer, with its tools' results and keys", asyn
     })
   }
 })
+
+/** Opens a page whose answer has failed after a tool. A reply comes when the answer has ended, unless `line.error` is set. */
+async function openFailedPage(t) {
+  const c = startChat()
+  await c.turn('q', [[{ tool: 'look' }], [new Error('private')], ['b'], [{ tool: 'look' }], ['again']])
+  const line = new EventEmitter()
+  const session = {
+    query: (name, input) => c.session.query(name, input),
+    snapshot: async (name, input) => ({ value: await c.session.query(name, input) }),
+    async *pushes({ signal }) {
+      for await (const [topic] of on(line, 'push', { signal })) yield { topic }
+    },
+    async call(name, input) {
+      const reply = await c.session.call(name, input)
+      await c.session.runTasks()
+      if (line.error) throw line.error
+      return reply
+    },
+  }
+  const page = new BatonChat({ session: () => session }, 'chat:ada:1')
+  t.after(page.follow())
+  while (!page.error) await sleep(5)
+  return { c, page, line }
+}
+
+for (const method of ['regenerate', 'sendMessage']) {
+  test(`a double click on ${method} retries once`, async t => {
+    const { c, page } = await openFailedPage(t)
+    await Promise.all([page[method](), page[method]()])
+    assert.deepEqual([await c.lines(), page.status], [['q', '|<look done>|b'], 'ready'])
+    await page[method]()
+    assert.deepEqual(c.runs, ['call1', 'call2'])
+  })
+
+  test(`the error of ${method} goes when the page sees that the retry has arrived`, async t => {
+    for (const clicks of [1, 2]) {
+      const { c, page, line } = await openFailedPage(t)
+      line.error = Object.assign(new Error('the reply is lost'), { code: 'deadline_exceeded' })
+      for (let i = 0; i < clicks; i++) await page[method]()
+      assert.equal(page.status, 'error')
+      line.emit('push', 'changed')
+      while (summarize(page.messages)[1] !== '|<look done>|b') await sleep(5)
+      assert.deepEqual([page.status, c.runs], ['ready', ['call1']])
+    }
+  })
+}
 
 test('a retry runs the call that was approved before the failure, and not the one that was denied', async () => {
   const c = startChat()

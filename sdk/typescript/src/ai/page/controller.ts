@@ -92,6 +92,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
   /** The ids of the messages that `setMessages` has left out, while their removal is under way. */
   readonly #removing = new Set<string>()
   #stops = 0
+  /** The request that the user has made while the chat showed an error, until its answer ends or is stopped. */
+  #retry: { messageId: string | undefined; answered: Promise<void> } | undefined
+  /** The error of a `regenerate` or `continue` whose answer may have begun all the same, and `#lastRun` before it. */
+  #doubt: { error: unknown; run: string } | undefined
   #isResponding = false
   #error: Error | undefined
   /**
@@ -243,9 +247,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
         options,
       )
     }
+    const regenerate: Methods['regenerate'] = options =>
+      this.#unlessRetrying(options?.messageId, () => this.#regenerate(options))
     Object.assign(chat, {
       sendMessage: this.#sendMessage,
-      regenerate: this.#regenerate,
+      regenerate,
       addToolOutput,
       addToolResult: addToolOutput,
       addToolApprovalResponse,
@@ -269,7 +275,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
   readonly #sendMessage: Methods['sendMessage'] = async (input, options) => {
     const body = bodyOf(options)
-    if (input == null) return this.#goOn(body)
+    if (input == null) return this.#unlessRetrying(undefined, () => this.#goOn(body))
     const { messageId, text, files, ...rest } = input as Record<string, any>
     const isShort = 'text' in input || 'files' in input
     const stops = this.#stops
@@ -337,6 +343,21 @@ export class ChatController<M extends UIMessage = UIMessage> {
     )
   }
 
+  /** Runs `ask`, unless it repeats a retry that is under way, as after a double click. Then it waits for that retry. */
+  async #unlessRetrying(messageId: string | undefined, ask: () => Promise<void>): Promise<void> {
+    if (!this.#state.error) {
+      const retry = this.#isBusy && !this.#omission ? this.#retry : undefined
+      return retry && retry.messageId === messageId ? retry.answered : ask()
+    }
+    const retry = { messageId, answered: ask() }
+    this.#retry = retry
+    try {
+      await retry.answered
+    } finally {
+      if (this.#retry === retry) this.#retry = undefined
+    }
+  }
+
   readonly #regenerate: Methods['regenerate'] = async ({ messageId, ...options } = {}) => {
     const body = bodyOf(options)
     if (this.#omission) {
@@ -387,7 +408,15 @@ export class ChatController<M extends UIMessage = UIMessage> {
   async #askWithout(hidesFrom: number, request: () => Promise<number>): Promise<void> {
     const asking = { hidesFrom, last: this.#mirror.last!.entry.number }
     this.#asking.push(asking)
-    await this.#ask(request, () => {
+    const run = this.#lastRun
+    const hasFailed = this.#mirror.status.error !== null
+    const send = () =>
+      request().catch(error => {
+        // A retry gets `chat_changed` if an earlier one has arrived, of which the page does not know yet.
+        if (mayHaveArrived(error) || (hasFailed && hasCode(error, 'chat_changed'))) this.#doubt = { error, run }
+        throw error
+      })
+    await this.#ask(send, () => {
       this.#asking = this.#asking.filter(other => other !== asking)
       return true
     })
@@ -468,6 +497,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
       })
     const report = (error: Error) => this.#callbacks.error(error)
     this.#stops++
+    this.#retry = undefined
     if (status.running && !this.#isAsking) {
       // Send the stop request directly. In the queue `#requests`, it could have to wait for another message's file
       // upload.
@@ -617,6 +647,12 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return this.#asking.length > 0 || this.#outbox.items.some(item => item.state === 'sending' && !item.isForQueue)
   }
 
+  /** A text that changes when the chat has another last message, or its last answer is continued or retried. */
+  get #lastRun(): string {
+    const { last } = this.#mirror
+    return `${last?.entry.number}:${last?.items.findLastIndex(chunk => chunk.type === 'start')}`
+  }
+
   #storedMessages(): UIMessage[] {
     const edits = this.#omission ? [...this.#outbox.items, this.#omission.cut] : this.#outbox.items
     const cuts = [...this.#asking, ...edits.map(({ replaces = Infinity, last }) => ({ hidesFrom: replaces, last }))]
@@ -645,7 +681,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
   #storedError(): Error | undefined {
     const { last, status } = this.#mirror
     if (!last || (status.error === null && !last.foldError)) return undefined
-    const key = `${last.entry.number}:${last.items.findLastIndex(chunk => chunk.type === 'start')}`
+    const key = this.#lastRun
     if (this.#stored?.key !== key) this.#stored = { key, error: last.foldError ?? new Error(status.error!) }
     return this.#stored.error
   }
@@ -663,8 +699,9 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const state = this.#state
     const failed = this.#outbox.items.find(item => item.error && item.error === this.#error)
     this.#outbox.reconcile()
-    // Clear the error if the message whose request seemed to fail has reached the session after all.
-    if (failed && !this.#outbox.items.includes(failed) && isAway(failed.error)) this.#error = undefined
+    // Clear the error if the request that seemed to fail has reached the session after all.
+    if (failed && !this.#outbox.items.includes(failed) && mayHaveArrived(failed.error)) this.#error = undefined
+    if (this.#error && this.#doubt?.error === this.#error && this.#doubt.run !== this.#lastRun) this.#error = undefined
     const notify = this.#follower?.isEnded === false ? this.#callbacks.collect() : undefined
     const stored = this.#storedMessages()
     const messages = [...stored, ...this.#outbox.items.filter(item => !item.isForQueue).map(item => item.message)]
@@ -689,6 +726,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#waiters.clear()
   }
 }
+
+const mayHaveArrived = (error: unknown) => isAway(error) || hasCode(error, 'deadline_exceeded')
 
 const areSame = (a: readonly unknown[], b: readonly unknown[]) =>
   a.length === b.length && a.every((item, i) => item === b[i])

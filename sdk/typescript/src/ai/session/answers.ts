@@ -49,6 +49,14 @@ export async function retryAnswer(tx: ChatTx, entry: Entry, body: unknown): Prom
   await resumeAnswer(tx, body ?? tx.state.body, true)
 }
 
+/** Reports whether a message is an answer whose retry is running. */
+export async function isBeingRetried(tx: ChatTx, { number }: Entry): Promise<boolean> {
+  const { last, resumedAt } = tx.state
+  if (number !== last || resumedAt === 0 || !tx.task('answer')) return false
+  const start: Chunk | undefined = (await readContent(tx, last, resumedAt - 1)).items[0]
+  return start?.type === 'start' && start.isRetry === true
+}
+
 async function readLastChunk(tx: ChatTx): Promise<Chunk | undefined> {
   return (await readContent(tx, tx.state.last, tx.state.length - 1)).items[0]
 }

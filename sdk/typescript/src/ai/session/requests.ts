@@ -12,6 +12,7 @@ import {
   cutAnswer,
   deferEnd,
   hasFailed,
+  isBeingRetried,
   resumeAnswer,
   retryAnswer,
   serveQueue,
@@ -175,12 +176,13 @@ export class Requests {
   /**
    * Generates an answer again. If `id` names an answer, that answer and all later messages are replaced. If it names a
    * user message, all messages after it are replaced. `seen` tells how much of the chat the page has, and the call
-   * fails if that is out of date. An answer that has failed is not replaced, but retried.
+   * fails if that is out of date. An answer that has failed is not replaced, but retried, and a running retry goes on.
    */
   async regenerate(tx: ChatTx, { id, body, ...seen }: Seen & { id: string; body?: unknown }): Promise<number> {
     const target = await findSeen(tx, id, seen)
     const first = target.role === 'assistant' ? target : await findSuccessor(tx, target)
     if (first?.prev === 0) throw new AppError('bad_payload', 'no message precedes this answer')
+    if (first && (await isBeingRetried(tx, first))) return tx.state.last
     const isRetry = first && (await hasFailed(tx, first))
     const removed = isRetry ? await findSuccessor(tx, first) : first
     await this.ends.cancel(tx)
