@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createUIMessageStream, isStepCount, smoothStream, streamText, tool, ToolLoopAgent } from 'ai'
 import { AppError, call } from 'baton-sdk'
-import { defineChat, exportChat, importChat } from 'baton-sdk/ai'
+import { defineChat, exportChat, idempotencyKeyOf, importChat } from 'baton-sdk/ai'
 import { BatonChat } from 'baton-sdk/ai/react'
 import { testCluster, testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
@@ -216,6 +216,25 @@ test('an interrupted call that the AI SDK refuses to run again may have taken ef
   await stop.reached
   await c.crash()
   assert.deepEqual(c.prompts.slice(1), [['q', 'look', 'The tool was interrupted. It may have taken effect.']])
+})
+
+test("the model's repetition of an interrupted call has its key, and no other call has", async () => {
+  const c = startChat()
+  const stops = [barrier(), barrier()]
+  const look = tool({
+    inputSchema: z.object({ at: z.string().transform(text => new Date(text)), note: z.string() }),
+    execute: (_, options) => (c.keys.push(idempotencyKeyOf(options)) === 1 ? stops[0]() : 'done'),
+  })
+  c.respond = options => streamText({ ...options, tools: { look } })
+  const note = 'n'.repeat(1_100_000) // is stored as a file
+  const [same, other] = ['2026-01-01', '2026-01-02'].map(at => ({ tool: 'look', input: { at, note } }))
+  await c.send('q', [[same], [other], [same], [same], [stops[1]], [same], ['b']])
+  await stops[0].reached
+  void c.crash()
+  await stops[1].reached
+  await c.crash()
+  const firstUses = c.keys.map(key => c.keys.indexOf(key))
+  assert.deepEqual(firstUses, [0, 1, 0, 3, 4])
 })
 
 test('stopWhen sees the steps and the usage before a crash, also if the app has its own onStepStart', async () => {

@@ -100,8 +100,10 @@ export function abandon(calls: readonly OpenCall[]): Chunk[] {
     )
 }
 
+export const interruptedText = 'The tool was interrupted. It may have taken effect.'
+
 function abandonedText(call: OpenCall): string {
-  if (call.started) return 'The tool was interrupted. It may have taken effect.'
+  if (call.started) return interruptedText
   if (waitsForResult(call)) return 'The tool has given no result. If it runs in the page, it may have taken effect.'
   return 'The tool has not run. Call it again if it is still needed.'
 }

@@ -10,7 +10,9 @@ import {
 } from 'ai'
 import { AppError, type TaskContext } from '../../index.js'
 import { abandon, isWaiting, keyOf, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
-import { type Chunk, type Entry, isResult } from '../chunks.js'
+import { type CallChunk, type Chunk, type Entry, isResult } from '../chunks.js'
+import { withAllFiles } from '../files.js'
+import { readPiece } from '../session/files.js'
 import { readTail } from '../session/history.js'
 import type { collections, state } from '../session/schema.js'
 import { BrokenResponseError, failedText, isNetworkError, toPermanent, TransientError } from './failures.js'
@@ -18,7 +20,16 @@ import { type Material, reserveMaterial, type StoredMessage } from './material.j
 import { type ExecutionEnd, Pass, type Resumption } from './pass.js'
 import { approveInterrupted, readMessage, repeatCalls } from './prompt.js'
 import { Recorder } from './recorder.js'
-import { countRewinds, endOpenParts, findFinish, keep, type Kept, ownChunks, partsOfTools } from './resume.js'
+import {
+  countRewinds,
+  endOpenParts,
+  findFinish,
+  findLostCalls,
+  keep,
+  type Kept,
+  ownChunks,
+  partsOfTools,
+} from './resume.js'
 import { StepBudget } from './steps.js'
 
 /**
@@ -242,6 +253,7 @@ class Attempt {
       calls: open
         .filter(runs)
         .map(call => ({ ...call, key: keyOf(this.entry.id, call.at, this.recorder.chunks[call.at]!) })),
+      lost: await this.#readLostCalls(),
       mayAskModel: async () =>
         !this.#openCalls().some(isWaiting) && !(await this.#budget.isSpent(ownChunks(this.recorder.chunks), steps)),
       hasPrelude: kept.chunks.length > 0,
@@ -291,6 +303,14 @@ class Attempt {
       return [...this.#earlier, answer]
     } catch (cause) {
       throw new TransientError('the history was not read', { cause })
+    }
+  }
+
+  async #readLostCalls(): Promise<CallChunk[]> {
+    try {
+      return await withAllFiles(findLostCalls(this.recorder.chunks), (id, index) => readPiece(this.task, id, index))
+    } catch (cause) {
+      throw new TransientError('the input of a tool call was not read', { cause })
     }
   }
 

@@ -1,6 +1,6 @@
 import type { LanguageModelUsage, ToolSet } from 'ai'
 import { abandon, type OpenCall } from '../calls.js'
-import { type Chunk, throughJSON } from '../chunks.js'
+import { type CallChunk, type Chunk, throughJSON } from '../chunks.js'
 import { BrokenResponseError, isNetworkError } from './failures.js'
 import type { Recorder } from './recorder.js'
 import { type Execution, StepCalls } from './step-calls.js'
@@ -17,6 +17,8 @@ export interface Resumption {
    * or denies them before it calls the model. `key` is a call's idempotency key.
    */
   calls: readonly (OpenCall & { key: string })[]
+  /** The interrupted tool calls that have not run again, and that the model may repeat. */
+  lost: readonly CallChunk[]
   /** Reports whether the model should be called once the resumed tool calls have finished. */
   mayAskModel(): Promise<boolean>
   /**
@@ -89,7 +91,7 @@ export class Pass {
     private readonly recorder: Recorder,
     private readonly resumption: Resumption,
   ) {
-    this.#calls = new StepCalls(resumption.calls)
+    this.#calls = new StepCalls(resumption.calls, resumption.lost)
     this.#isDecided = resumption.calls.length === 0
   }
 

@@ -1,7 +1,7 @@
 // Gives each tool call an id that is unique in its step, and an idempotency key that is unique in the cluster.
 import { randomUUID } from 'node:crypto'
 import { isDeepEqualData, type ToolSet } from 'ai'
-import { type Chunk, isResult, throughJSON } from '../chunks.js'
+import { type CallChunk, type Chunk, isResult, throughJSON } from '../chunks.js'
 
 /** A tool call as the AI SDK passes it to a tool. */
 export interface Execution {
@@ -46,12 +46,14 @@ export class StepCalls {
   /** The tools that the model may call in the current step. Undefined until the AI SDK has reported them to `onStepStart`. */
   tools: ToolSet | undefined
   #calls: Call[]
+  #lost: readonly CallChunk[]
 
   /**
    * `resumed` are the tool calls left from before a crash or an approval, with their idempotency keys. They run before
-   * the next model step.
+   * the next model step. `lost` are interrupted calls that do not run again. A call that repeats one gets its key.
    */
-  constructor(resumed: readonly Pick<Call, 'id' | 'key'>[]) {
+  constructor(resumed: readonly Pick<Call, 'id' | 'key'>[], lost: readonly CallChunk[]) {
+    this.#lost = lost
     this.#calls = resumed.map(({ id, key }) => ({ given: id, id, key, state: 'complete' }))
   }
 
@@ -81,6 +83,7 @@ export class StepCalls {
         state: isResult(chunk) ? 'ended' : 'complete',
       })
       if (chunk.type === 'tool-input-error') return { ...chunk, toolCallId: call.id }
+      call.key = this.#takeLostKey(chunk) ?? call.key
       const tool = this.tools?.[chunk.toolName]
       return { ...chunk, toolCallId: call.id, idempotencyKey: call.key, runsInPage: tool && tool.execute == null }
     }
@@ -103,6 +106,12 @@ export class StepCalls {
     call.state = 'running'
     keys.set(messages, (keys.get(messages) ?? new Map()).set(toolCallId, call.key))
     return call
+  }
+
+  #takeLostKey({ toolName, input }: CallChunk): string | undefined {
+    const lost = this.#lost.find(call => call.toolName === toolName && isDeepEqualData(call.input, input))
+    this.#lost = this.#lost.filter(call => call !== lost)
+    return lost?.idempotencyKey
   }
 
   #find(given: string, state: Call['state']): Call | undefined {
