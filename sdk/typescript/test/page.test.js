@@ -5,6 +5,7 @@ import { getEventListeners } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { afterEach, beforeEach, test } from 'node:test'
 import { runInNewContext } from 'node:vm'
+import { BatonChat } from 'baton-sdk/ai/react'
 import { connect, narrow } from 'baton-sdk/client'
 import {
   accept,
@@ -120,6 +121,24 @@ test('requests wait out an overload in order, and start again one at a time', as
   assert.deepEqual(a.frames, [])
   a.send(reply(6, 5, '2'), reply(7, 5, '3'))
   assert.deepEqual(await Promise.all(all), [1, 2, 3])
+})
+
+test("a chat's message waits out an overload", async () => {
+  const { session, a } = await joined()
+  const chat = new BatonChat({ session: () => session }, 's')
+  chat.follow()() // so that only the message makes requests
+  const status = JSON.stringify({ entries: [], queue: [], removals: 0 })
+  a.send(reply((await a.receive(REQUEST))[1], 5, status))
+  await until(() => chat.isLoaded)
+  const sent = chat.sendMessage({ text: 'q' })
+  for (const respond of [shed, shed, seq => reply(seq, 5, '2')]) {
+    const [seq, method] = pick(await a.receive(REQUEST), 1, 7)
+    assert.deepEqual([method, chat.status, chat.messages.length], ['submit', 'submitted', 1])
+    a.send(respond(seq))
+  }
+  a.send(reply((await a.receive(REQUEST))[1], 5, status))
+  await settled(sent)
+  assert.deepEqual([chat.status, a.frames], ['ready', []])
 })
 
 test('calls that time out in an overload need no cancel, and say that they have had no effect', async () => {
