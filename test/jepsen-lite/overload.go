@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
@@ -146,7 +147,7 @@ func (o *overload) runJournal(ctx, span context.Context, i int, id string) error
 		return err
 	}
 	o.complain(check.Journal(id, ops, final.IDs)...)
-	return s.Destroy(ctx)
+	return o.cluster.admin.CloseSession(ctx, admin.SessionAct{ID: id}) // its user may not, because it has a type
 }
 
 // callWithGo makes one call, and sets its outcome in op. Most calls have a short deadline. The others must succeed.
