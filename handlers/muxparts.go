@@ -9,6 +9,11 @@ import (
 func init() {
 	muxparts.Of = func(mux any, log *slog.Logger) muxparts.Parts {
 		m := mux.(*Mux)
-		return muxparts.Parts{App: application{m}, Signals: signalHandlers{mux: m, log: log}, Tasks: m.taskDefinitions(), StateVersion: m.stateVersion}
+		return muxparts.Parts{
+			App:          application{m},
+			Signals:      signalHandlers{mux: m, log: log},
+			Tasks:        m.taskDefinitions(),
+			StateVersion: m.stateVersion,
+		}
 	}
 }

@@ -86,7 +86,11 @@ func TestMapOfBytes(t *testing.T) {
 			return errors.Join(err, note(tx, "%v %v %d", had, page, n))
 		})
 		a.wantJournal("s", "true {[{a1 [0 255 0]} {a2 []}] false} 3")
-		wantCode(t, a.try(s, func(tx *handlers.Tx) error { _, err := handlers.List[int]("blobs").Len(tx); return err }), baton.CodeBadRequest)
+		wantCode(
+			t,
+			a.try(s, func(tx *handlers.Tx) error { _, err := handlers.List[int]("blobs").Len(tx); return err }),
+			baton.CodeBadRequest,
+		)
 	})
 }
 

@@ -26,12 +26,15 @@ func authorize(_ context.Context, r server.AuthRequest) (id handlers.Identity, e
 }
 
 func handleDoor(m *handlers.Mux) {
-	m.HandleType(doorID, handlers.SessionType{TTL: time.Hour, Authorize: func(v *handlers.View, l handlers.Login) (baton.Permission, error) {
-		if _, banned := v.Get(l.User); banned {
-			return 0, nil
-		}
-		return baton.PermitCall, nil
-	}})
+	m.HandleType(
+		doorID,
+		handlers.SessionType{TTL: time.Hour, Authorize: func(v *handlers.View, l handlers.Login) (baton.Permission, error) {
+			if _, banned := v.Get(l.User); banned {
+				return 0, nil
+			}
+			return baton.PermitCall, nil
+		}},
+	)
 	m.Handle("door.toggle", func(tx *handlers.Tx, user []byte) ([]byte, error) {
 		if tx.Delete(string(user)) {
 			return nil, nil

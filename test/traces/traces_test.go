@@ -27,9 +27,14 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	mux := handlers.NewMux()
-	work := handlers.Task(mux, "work", func(*handlers.TaskCtx, int) (int, error) { return 0, nil }, func(tx *handlers.Tx, _ int, _ error) error {
-		return tx.Send(tx.Session(), "note", nil)
-	})
+	work := handlers.Task(
+		mux,
+		"work",
+		func(*handlers.TaskCtx, int) (int, error) { return 0, nil },
+		func(tx *handlers.Tx, _ int, _ error) error {
+			return tx.Send(tx.Session(), "note", nil)
+		},
+	)
 	mux.Handle("order", func(tx *handlers.Tx, _ []byte) ([]byte, error) { return nil, work.Start(tx, 0) })
 	mux.Handle("note", func(*handlers.Tx, []byte) ([]byte, error) { return nil, nil })
 	cli.Main(mux)
