@@ -66,7 +66,7 @@ func (q *callQueue) take(now time.Duration, inFlight, inFlightMax int, out *acti
 
 // isLate reports whether an overload has left p too little time to be answered.
 func (p *call) isLate(now time.Duration) bool {
-	return p.overload != nil && p.deadline != 0 && p.deadline-now < min(answerTime, (p.deadline-p.submitted)/2)
+	return p.overload != nil && p.deadline != 0 && p.deadline-now < min(answerTime, (p.deadline-p.submitted)/5*4)
 }
 
 // pause stops the queue after a refusal, unless it is stopped already.

@@ -138,7 +138,7 @@ export class Caller extends Attachment {
           attempt: 0,
           dueAt: now() + ownerMs,
           overload: this.#overload,
-          lateAt: now() + timeoutMs - Math.min(timeoutMs / 2, answerMs),
+          lateAt: now() + timeoutMs - Math.min(timeoutMs * 0.8, answerMs),
           refusals: 0,
           resolve,
           reject,
