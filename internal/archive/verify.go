@@ -72,14 +72,15 @@ func (v *verifier) addDamage(f File, err error) error {
 	if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD || errors.Is(err, backup.ErrNoKey) {
 		return err
 	}
-	until := f.Time
-	if f.IsBase() { // a restore chooses it for all moments up to the next base
+	until, problem := f.Time, wire.AsError(err).Message
+	if f.IsBase() {
+		problem += ", so the moments up to the next base cannot be restored"
 		until = time.Time{}
 		if next := slices.Index(v.chain.Bases, f) + 1; next < len(v.chain.Bases) {
 			until = v.chain.Bases[next].Time
 		}
 	}
-	v.addFault(until, "%s", wire.AsError(err).Message)
+	v.addFault(until, "%s", problem)
 	return nil
 }
 
