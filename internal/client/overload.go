@@ -76,7 +76,7 @@ func (q *callQueue) pause(now time.Duration, refusal *wire.Error, cfg *machineCo
 	}
 	q.overload = refusal
 	q.pauses++
-	q.pausedUntil = now + cfg.backoff(q.pauses, refusal.RetryAfter, shedPauseMax)
+	q.pausedUntil = now + cfg.backoff(q.pauses, 2*refusal.RetryAfter, shedPauseMax) // the jitter takes up to half
 	q.slowUntil = q.pausedUntil + slowStartTime
 	q.window = 1
 	for _, p := range q.calls {

@@ -9,10 +9,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// shedFrame asks for a pause of 200 ms. A script has no jitter, and pauses for half of that.
+// shedFrame asks for a pause of 100 ms. A script has no jitter.
 func shedFrame(seq uint64) *wire.ServerFrame {
 	f := refusalFrame(seq, 5, wire.Code_OVERLOADED, false)
-	f.GetResponse().RetryAfterUs = 200_000
+	f.GetResponse().RetryAfterUs = 100_000
 	return f
 }
 
@@ -54,7 +54,7 @@ func TestWritesThatExpireInAnOverloadNeedNoCancel(t *testing.T) {
 	s.want(s.pass(50*ms), "answer unsent overloaded")
 	s.want(s.pass(99*ms), "send 1 write patient seq=2 try=1 prev=0 ack=2")
 	s.want(s.pass(ms), "answer late overloaded")
-	if err := s.call["late"].err; !errors.Is(err, context.DeadlineExceeded) || wire.AsError(err).RetryAfter != 200*ms {
+	if err := s.call["late"].err; !errors.Is(err, context.DeadlineExceeded) || wire.AsError(err).RetryAfter != 100*ms {
 		t.Errorf("the caller gets %#v", err)
 	}
 }

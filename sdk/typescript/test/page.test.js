@@ -97,7 +97,7 @@ test('a lost reply is asked for again under the same number, and the next call a
   assert.deepEqual(pick(await b.receive(REQUEST), 1, 3, 4), [2, 1, 2])
 })
 
-const shed = seq => ({ 4: { ...refusal(seq, 'overloaded', 'wait')[4], 16: 200_000 } })
+const shed = seq => ({ 4: { ...refusal(seq, 'overloaded', 'wait')[4], 16: 100_000 } })
 
 test('requests wait out an overload in order, and start again one at a time', async () => {
   const { session, a } = await joined(),

@@ -419,7 +419,7 @@ export class Caller extends Attachment {
     this.#overload = error
     for (const call of this.#queue) call.overload = error
     this.#stopOverloadTimer?.()
-    this.#stopOverloadTimer = after(backoff(this.#pauses++, error.retryAfterMs, shedPauseMsMax), () => {
+    this.#stopOverloadTimer = after(backoff(this.#pauses++, 2 * error.retryAfterMs, shedPauseMsMax), () => {
       this.#window = 1
       this.#stopOverloadTimer = after(slowStartMs, () => {
         this.#window = inFlightMax
