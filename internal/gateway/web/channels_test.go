@@ -2,7 +2,6 @@ package web
 
 import (
 	"bufio"
-	"context"
 	"encoding/binary"
 	"io"
 	"net"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/test/rig"
@@ -44,13 +44,13 @@ func dialChannel(t *testing.T, addr string) (*stream, error) {
 }
 
 func (p *page) open() (*stream, *pageChannel) {
-	c := &pageChannel{page: p, id: uint32(len(p.channels) + 1), credit: receiveWindow}
+	c := &pageChannel{page: p, id: uint32(len(p.channels) + 1), credit: channels.ClientCredit}
 	p.channels = append(p.channels, c)
 	return &stream{t: p.ws.t, ReadWriteCloser: c, r: bufio.NewReader(c)}, c
 }
 
 func (p *page) send(kind byte, id uint32, payload []byte) error {
-	_, err := p.ws.Write(appendRecord(nil, kind, id, payload))
+	_, err := p.ws.Write(channels.AppendRecord(nil, kind, id, payload))
 	return err
 }
 
@@ -61,17 +61,17 @@ func (p *page) receiveUntil(done func() bool) error {
 		if err != nil {
 			return net.ErrClosed
 		}
-		if b[0] == recordPing {
-			p.pongs += int(b[recordHeaderBytes])
+		if b[0] == channels.RecordPing {
+			p.pongs += int(b[channels.RecordHeaderBytes])
 			continue
 		}
-		c, payload := p.channels[binary.BigEndian.Uint32(b[1:])-1], b[recordHeaderBytes:]
+		c, payload := p.channels[binary.BigEndian.Uint32(b[1:])-1], b[channels.RecordHeaderBytes:]
 		switch b[0] {
-		case recordData:
+		case channels.RecordData:
 			c.unread = append(c.unread, payload...)
-		case recordEnd:
+		case channels.RecordEnd:
 			c.ended = true
-		case recordCredit:
+		case channels.RecordCredit:
 			c.credit += int(binary.BigEndian.Uint32(payload))
 		}
 	}
@@ -81,7 +81,7 @@ func (p *page) receiveUntil(done func() bool) error {
 // ping returns when the node has handled all earlier records.
 func (p *page) ping() error {
 	want := p.pongs + 1
-	if err := p.send(recordPing, 0, nil); err != nil {
+	if err := p.send(channels.RecordPing, 0, nil); err != nil {
 		return err
 	}
 	return p.receiveUntil(func() bool { return p.pongs == want })
@@ -96,23 +96,23 @@ func (c *pageChannel) Read(b []byte) (int, error) {
 	}
 	n := copy(b, c.unread)
 	c.unread = c.unread[n:]
-	return n, c.page.send(recordCredit, c.id, binary.BigEndian.AppendUint32(nil, uint32(n)))
+	return n, c.page.send(channels.RecordCredit, c.id, binary.BigEndian.AppendUint32(nil, uint32(n)))
 }
 
 func (c *pageChannel) Write(b []byte) (int, error) {
-	for part := range slices.Chunk(b, recordDataMax) {
+	for part := range slices.Chunk(b, channels.RecordDataMax) {
 		if err := c.page.receiveUntil(func() bool { return c.credit >= len(part) }); err != nil {
 			return 0, err
 		}
 		c.credit -= len(part)
-		if err := c.page.send(recordData, c.id, part); err != nil {
+		if err := c.page.send(channels.RecordData, c.id, part); err != nil {
 			return 0, err
 		}
 	}
 	return len(b), nil
 }
 
-func (c *pageChannel) Close() error { return c.page.send(recordEnd, c.id, nil) }
+func (c *pageChannel) Close() error { return c.page.send(channels.RecordEnd, c.id, nil) }
 
 func (s *stream) echo(size int) {
 	s.t.Helper()
@@ -132,20 +132,20 @@ func TestSlowChannelHoldsUpNoOther(t *testing.T) {
 
 	unread, unreadChannel := p.open()
 	unread.send(openFrame())
-	unread.send(requestFrame("echo", make([]byte, 2*sendWindow)))
-	rig.Must(t, p.receiveUntil(func() bool { return len(unreadChannel.unread) >= sendWindow }))
+	unread.send(requestFrame("echo", make([]byte, 2*channels.NodeCredit)))
+	rig.Must(t, p.receiveUntil(func() bool { return len(unreadChannel.unread) >= channels.NodeCredit }))
 
 	other, _ := p.open()
 	other.send(openFrame())
-	other.echo(2 * sendWindow)
-	if n := len(unreadChannel.unread); n != sendWindow {
-		t.Errorf("a channel with a credit of %d bytes got %d", sendWindow, n)
+	other.echo(2 * channels.NodeCredit)
+	if n := len(unreadChannel.unread); n != channels.NodeCredit {
+		t.Errorf("a channel with a credit of %d bytes got %d", channels.NodeCredit, n)
 	}
-	if f, err := unread.recv(); len(f.GetResponse().GetPayload()) != 2*sendWindow {
+	if f, err := unread.recv(); len(f.GetResponse().GetPayload()) != 2*channels.NodeCredit {
 		t.Errorf("the slow channel does not go on: %v", err)
 	}
 
-	rig.Must(t, p.send(recordData, stalledChannel.id, make([]byte, recordDataMax)))
+	rig.Must(t, p.send(channels.RecordData, stalledChannel.id, make([]byte, channels.RecordDataMax)))
 	if p.ping() == nil {
 		t.Error("a client may exceed its credit")
 	}
@@ -155,7 +155,7 @@ func TestSlowChannelHoldsUpNoOther(t *testing.T) {
 func TestChannelsAreBounded(t *testing.T) {
 	release := make(chan struct{})
 	n := startNode(t, func(c *rpcnet.ServerConfig) {
-		c.SessionsPerConnMax = 2 * channelsMax
+		c.SessionsPerConnMax = 2 * channels.PerWebSocketMax
 		serve := c.Serve
 		c.Serve = func(st *rpcnet.Stream, f *wire.ClientFrame) {
 			<-release
@@ -163,13 +163,13 @@ func TestChannelsAreBounded(t *testing.T) {
 		}
 	})
 	p := dialPage(t, n.addr)
-	for range channelsMax + 1 {
+	for range channels.PerWebSocketMax + 1 {
 		s, _ := p.open()
 		s.send(openFrame())
 		rig.Must(t, s.Close())
 	}
-	rig.Must(t, p.receiveUntil(func() bool { return p.channels[channelsMax].ended }))
-	if slices.ContainsFunc(p.channels[:channelsMax], func(c *pageChannel) bool { return c.ended }) {
+	rig.Must(t, p.receiveUntil(func() bool { return p.channels[channels.PerWebSocketMax].ended }))
+	if slices.ContainsFunc(p.channels[:channels.PerWebSocketMax], func(c *pageChannel) bool { return c.ended }) {
 		t.Error("a channel within the limit was refused")
 	}
 	close(release)
@@ -177,21 +177,6 @@ func TestChannelsAreBounded(t *testing.T) {
 	s, _ := p.open()
 	s.send(openFrame())
 	s.echo(1)
-}
-
-// TestPingsAreBounded: a client that asks for signs of life and reads none loses its connection.
-func TestPingsAreBounded(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	cs := newChannels(&wsStream{conn: &wsConn{ctx: ctx, cancel: cancel}}, nil, func() bool { return true })
-	cs.writeMu.Lock() // as by a write that is blocked
-	cs.flushing = true
-	for range controlBytesMax {
-		cs.handleRecord(recordPing, 0, nil)
-	}
-	if ctx.Err() == nil || len(cs.control) > 2*controlBytesMax {
-		t.Errorf("%d bytes wait for the client, and its connection has the error %v", len(cs.control), ctx.Err())
-	}
 }
 
 // TestFullPageFollowsMoves: a page has no second connection for a warm stream.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
+	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -82,13 +83,13 @@ func TestUnauthenticatedClientsHaveASum(t *testing.T) {
 		"channels": func(t *testing.T, n smallNode) {
 			p := dialPage(t, n.addr)
 			for id := range uint32(100) {
-				_ = p.send(recordData, id+1, append([]byte{0, 0, 0x40, 0}, make([]byte, 16_000)...))
+				_ = p.send(channels.RecordData, id+1, append([]byte{0, 0, 0x40, 0}, make([]byte, 16_000)...))
 			}
 		},
 		"channels with only the length of a frame": func(t *testing.T, n smallNode) {
 			p := dialPage(t, n.addr)
-			for id := range uint32(channelsMax) {
-				_ = p.send(recordData, id+1, []byte{0, 0, 0x40, 0})
+			for id := range uint32(channels.PerWebSocketMax) {
+				_ = p.send(channels.RecordData, id+1, []byte{0, 0, 0x40, 0})
 			}
 		},
 	} {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
+	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/test/rig"
@@ -268,7 +269,7 @@ func TestEarlyMessage(t *testing.T) {
 		frames, err = rpcnet.AppendFrame(frames, f, wire.FrameBytesMax)
 		rig.Must(t, err)
 	}
-	_, err = c.Write(slices.Concat(n.upgrade(), rawMessage(appendRecord(nil, recordData, 1, frames))))
+	_, err = c.Write(slices.Concat(n.upgrade(), rawMessage(channels.AppendRecord(nil, channels.RecordData, 1, frames))))
 	rig.Must(t, err)
 	for got := []byte(nil); !bytes.Contains(got, bytes.Repeat([]byte("x"), 1000)); {
 		b := make([]byte, 4096)
@@ -287,7 +288,7 @@ func TestMessagesHoldManyRecords(t *testing.T) {
 	s.send(openFrame())
 	frame, err := rpcnet.AppendFrame(nil, requestFrame("echo", make([]byte, size)), wire.FrameBytesMax)
 	rig.Must(t, err)
-	_, err = p.ws.Write(bytes.Repeat(appendRecord(nil, recordData, c.id, frame), 3))
+	_, err = p.ws.Write(bytes.Repeat(channels.AppendRecord(nil, channels.RecordData, c.id, frame), 3))
 	rig.Must(t, err)
 	for i := range 3 {
 		if f, err := s.recv(); len(f.GetResponse().GetPayload()) != size {
@@ -304,7 +305,7 @@ func TestMessagesHoldManyRecords(t *testing.T) {
 // TestLargeFramesComeInParts: a browser hands a message over when it is complete, and a
 // client that saw nothing until then would take a slow network for a lost one.
 func TestLargeFramesComeInParts(t *testing.T) {
-	const size = receiveWindow - 1000
+	const size = channels.ClientCredit - 1000
 	n := startNode(t, nil)
 	c, _, err := websocket.Dial(rig.Context(t), "ws://"+n.addr+Path, withToken)
 	rig.Must(t, err)
@@ -314,8 +315,8 @@ func TestLargeFramesComeInParts(t *testing.T) {
 	rig.Must(t, err)
 	frames, err = rpcnet.AppendFrame(frames, requestFrame("echo", make([]byte, size)), wire.FrameBytesMax)
 	rig.Must(t, err)
-	for part := range slices.Chunk(frames, recordDataMax) {
-		rig.Must(t, c.Write(rig.Context(t), websocket.MessageBinary, appendRecord(nil, recordData, 1, part)))
+	for part := range slices.Chunk(frames, channels.RecordDataMax) {
+		rig.Must(t, c.Write(rig.Context(t), websocket.MessageBinary, channels.AppendRecord(nil, channels.RecordData, 1, part)))
 	}
 	for got := 0; got < size; {
 		_, part, err := c.Read(rig.Context(t))
@@ -473,7 +474,7 @@ func TestUnauthenticatedClientsAreBounded(t *testing.T) {
 	rig.Must(t, err)
 	silent := &page{ws: ws}
 	s, c := silent.open()
-	rig.Must(t, silent.send(recordData, c.id, nil))
+	rig.Must(t, silent.send(channels.RecordData, c.id, nil))
 	if f, err := s.recv(); f.GetBye().GetCode() != wire.Code_DEADLINE_EXCEEDED {
 		t.Errorf("a client that says nothing gets %v, %v", f, err)
 	}

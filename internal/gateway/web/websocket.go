@@ -13,14 +13,17 @@ import (
 	"github.com/coder/websocket"
 	"github.com/quic-go/quic-go"
 
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
-	"github.com/baton-cluster/baton/rpcnet"
 )
 
 const (
 	// SubprotocolMux is the WebSocket subprotocol that a client must offer. It may also offer bearer.TOKEN, which puts the
 	// token in a header rather than in a URL that would be logged.
 	SubprotocolMux = "baton.mux.1"
+	// silenceMax is the period in which a client must send something. Each stream's heartbeat makes it do so.
+	silenceMax = 4 * heartbeat
 	// partBytesMax bounds the messages that a node sends.
 	partBytesMax = 16 << 10
 	// bufferBytes is the buffer size of each direction. Larger messages bypass
@@ -60,23 +63,19 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 		return // Accept has sent the response
 	}
 	ws.SetReadLimit(-1) // a message is received in pieces, and may hold many frames
-	ctx, cancel := context.WithCancel(context.Background())
 	s.input.setState(isWebSocket)
-	c := &wsConn{ctx: ctx, cancel: cancel, remote: remoteAddr(r.RemoteAddr)}
-	if r.TLS != nil {
-		c.tls = *r.TLS
+	s.startBufferedWrites()
+	cfg := channels.Config{
+		Clock: env.OSClock{}, Workers: &g.workers, Remote: remoteAddr(r.RemoteAddr),
+		ChannelsMax: channels.PerWebSocketMax, SilenceMax: silenceMax, HasLeader: g.cfg.HasLeader, Holding: s.holding,
 	}
-	c.tls.NegotiatedProtocol = "websocket"
-	st := &wsStream{ws: ws, socket: s, out: h.out, conn: c, workers: &g.workers}
-	st.socket.startBufferedWrites()
-	tcp := h.conn // h would keep the request in memory
-	// The WebSocket itself gets no context, because it would register a function for each message.
-	context.AfterFunc(ctx, func() { _ = tcp.Close() })
+	if r.TLS != nil {
+		cfg.TLS = *r.TLS
+	}
+	cfg.TLS.NegotiatedProtocol = "websocket"
+	conn := channels.Server(&wsStream{Closer: h.conn, ws: ws, socket: s, out: h.out}, cfg)
 	g.workers.Go(func() {
-		cs := newChannels(st, s.holding, g.cfg.HasLeader)
-		g.workers.Go(cs.receive)
-		g.server.ServeConn(cs, s.holding, heartbeat)
-		cancel()
+		g.server.ServeConn(conn, s.holding, heartbeat)
 		_ = ws.CloseNow()
 	})
 }
@@ -124,44 +123,12 @@ func remoteAddr(s string) net.Addr {
 	return a
 }
 
-// wsConn has the methods of rpcnet.MuxConn that concern the whole WebSocket. channels adds AcceptStream.
-type wsConn struct {
-	ctx    context.Context // ends with the WebSocket
-	cancel context.CancelFunc
-	remote net.Addr
-	tls    tls.ConnectionState
-}
-
-func (c *wsConn) OpenStream() (rpcnet.MuxStream, error) { return nil, net.ErrClosed }
-
-func (c *wsConn) CloseWithError(quic.ApplicationErrorCode, string) error {
-	c.cancel()
-	return nil
-}
-
-func (c *wsConn) Context() context.Context             { return c.ctx }
-func (c *wsConn) HandshakeComplete() <-chan struct{}   { return complete }
-func (c *wsConn) AwaitHandshake(context.Context) error { return nil }
-func (c *wsConn) ConnectionState() quic.ConnectionState {
-	return quic.ConnectionState{TLS: c.tls}
-}
-func (c *wsConn) ConnectionStats() quic.ConnectionStats { return quic.ConnectionStats{} }
-func (c *wsConn) RemoteAddr() net.Addr                  { return c.remote }
-
-// complete is a closed channel, for handshakes that have finished.
-var complete = func() chan struct{} {
-	c := make(chan struct{})
-	close(c)
-	return c
-}()
-
-// wsStream reads and writes the messages of a WebSocket as a stream of bytes.
+// wsStream reads and writes the messages of a WebSocket as a channels.Line.
 type wsStream struct {
-	ws      *websocket.Conn
-	socket  *socket
-	out     *frameWriter
-	conn    *wsConn
-	workers *sync.WaitGroup
+	io.Closer                 // the connection below the WebSocket
+	ws        *websocket.Conn // it gets no context, because it would register a function for each message
+	socket    *socket
+	out       *frameWriter
 
 	// Used only by Read: the current message, and its received but unread bytes.
 	message io.Reader

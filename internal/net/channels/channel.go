@@ -1,4 +1,4 @@
-package web
+package channels
 
 import (
 	"encoding/binary"
@@ -13,27 +13,27 @@ import (
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
-// channel adapts one channel of a WebSocket to rpcnet.MuxStream. It keeps its place in channels.open until rpcnet is
-// done with both directions, so a client gains nothing by ending channels quickly.
+// channel implements rpcnet.MuxStream.
 type channel struct {
-	of *channels
-	id uint32
+	of     *Conn
+	id     uint32
+	window int // the other end's initial credit
 
-	mu          sync.Mutex // lock order: before channels.mu
+	mu          sync.Mutex
 	changed     sync.Cond
 	unread      []byte
 	buffer      connlimit.Gauge // of unread
-	consumed    int             // bytes that were read, and that the client has no credit for yet
-	credit      int64           // bytes that the node may send
+	consumed    int             // bytes that were read, and that the other end has no credit for yet
+	credit      int64           // bytes that this end may send
 	interrupted bool            // see SetReadDeadline
-	clientEnded bool
+	peerEnded   bool
 	readToEnd   bool
-	closed      bool // the node's end was sent
+	closed      bool // RecordEnd was sent
 	aborted     bool
 }
 
-func newChannel(of *channels, id uint32) *channel {
-	c := &channel{of: of, id: id, credit: sendWindow}
+func newChannel(of *Conn, id uint32, credit int64, window int) *channel {
+	c := &channel{of: of, id: id, credit: credit, window: window}
 	c.changed.L = &c.mu
 	return c
 }
@@ -47,20 +47,26 @@ func (c *channel) update(f func()) {
 	c.freeIfOver()
 }
 
+// freeIfOver gives up the channel's place. A node keeps it until rpcnet is done with both directions, so a client gains
+// nothing by ending channels quickly.
 func (c *channel) freeIfOver() {
-	if c.closed && c.readToEnd {
+	isInputOver := c.readToEnd
+	if c.of.isClient {
+		isInputOver = c.peerEnded
+	}
+	if c.closed && isInputOver {
 		c.of.remove(c.id)
 	}
 }
 
-// deliver adds bytes from the client. It reports false if they exceed the client's credit.
+// deliver adds bytes from the other end. It reports false if they exceed the other end's credit.
 func (c *channel) deliver(b []byte) (ok bool) {
 	c.update(func() {
-		if ok = c.consumed+len(c.unread)+len(b) <= receiveWindow || c.aborted; ok && !c.aborted && !c.clientEnded {
+		if ok = c.consumed+len(c.unread)+len(b) <= c.window || c.aborted; ok && !c.aborted && !c.peerEnded {
 			grows := len(c.unread)+len(b) > cap(c.unread)
 			c.unread = append(c.unread, b...)
 			if grows {
-				c.buffer.Set(c.of.holding, cap(c.unread))
+				c.buffer.Set(c.of.cfg.Holding, cap(c.unread))
 			}
 		}
 	})
@@ -69,16 +75,16 @@ func (c *channel) deliver(b []byte) (ok bool) {
 
 func (c *channel) freeBuffer() {
 	c.unread = nil
-	c.buffer.Set(c.of.holding, 0)
+	c.buffer.Set(c.of.cfg.Holding, 0)
 }
 
-func (c *channel) endByClient()       { c.update(func() { c.clientEnded = true }) }
+func (c *channel) endByPeer()         { c.update(func() { c.peerEnded = true }) }
 func (c *channel) addCredit(n uint32) { c.update(func() { c.credit += int64(n) }) }
 
 func (c *channel) Read(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for len(c.unread) == 0 && !c.clientEnded && !c.aborted && !c.interrupted {
+	for len(c.unread) == 0 && !c.peerEnded && !c.aborted && !c.interrupted {
 		c.changed.Wait()
 	}
 	switch {
@@ -96,8 +102,8 @@ func (c *channel) Read(b []byte) (int, error) {
 	if c.unread = c.unread[n:]; len(c.unread) == 0 {
 		c.freeBuffer()
 	}
-	if c.consumed += n; c.consumed >= receiveWindow/2 {
-		c.of.post(recordCredit, c.id, binary.BigEndian.AppendUint32(nil, uint32(c.consumed)))
+	if c.consumed += n; c.consumed >= c.window/2 {
+		c.of.out.post(RecordCredit, c.id, binary.BigEndian.AppendUint32(nil, uint32(c.consumed)))
 		c.consumed = 0
 	}
 	return n, nil
@@ -117,19 +123,19 @@ func (c *channel) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// Write blocks while the channel has no credit. It discards b if the client has ended the channel.
+// Write blocks while the channel has no credit. It discards b if the other end has ended the channel.
 func (c *channel) Write(b []byte) (sent int, err error) {
 	var record []byte
 	for sent < len(b) {
-		n, err := c.awaitCredit(min(len(b)-sent, recordDataMax))
+		n, err := c.awaitCredit(min(len(b)-sent, RecordDataMax))
 		if err != nil {
 			return sent, err
 		}
 		if n == 0 {
 			break
 		}
-		record = appendRecord(record[:0], recordData, c.id, b[sent:sent+n])
-		if err := c.of.write(record); err != nil {
+		record = AppendRecord(record[:0], RecordData, c.id, b[sent:sent+n])
+		if err := c.of.out.write(record); err != nil {
 			return sent, err
 		}
 		sent += n
@@ -137,17 +143,17 @@ func (c *channel) Write(b []byte) (sent int, err error) {
 	return len(b), nil
 }
 
-// awaitCredit takes 1 to want bytes of credit. It returns 0 if the client has ended the channel.
+// awaitCredit takes 1 to want bytes of credit. It returns 0 if the other end has ended the channel.
 func (c *channel) awaitCredit(want int) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.credit == 0 && !c.clientEnded && !c.closed {
+	for c.credit == 0 && !c.peerEnded && !c.closed {
 		c.changed.Wait()
 	}
 	switch {
 	case c.closed:
 		return 0, net.ErrClosed
-	case c.clientEnded:
+	case c.peerEnded:
 		return 0, nil
 	}
 	n := min(c.credit, int64(want))
@@ -162,19 +168,19 @@ func (c *channel) TryWriteAll(b []byte) error {
 	switch {
 	case c.closed:
 		return net.ErrClosed
-	case c.clientEnded || len(b) == 0:
+	case c.peerEnded || len(b) == 0:
 		return nil
 	case int64(len(b)) > c.credit:
 		return quic.ErrWouldBlock
 	}
-	err := c.of.tryWrite(recordData, c.id, b)
+	err := c.of.out.tryWrite(RecordData, c.id, b)
 	if err == nil {
 		c.credit -= int64(len(b))
 	}
 	return err
 }
 
-// Close sends the node's end after the last Write. It does not block.
+// Close sends RecordEnd after the last Write. It does not block.
 func (c *channel) Close() error {
 	c.update(c.sendEnd)
 	return nil
@@ -183,17 +189,20 @@ func (c *channel) Close() error {
 func (c *channel) sendEnd() {
 	if !c.closed {
 		c.closed = true
-		c.of.post(recordEnd, c.id, nil)
+		c.of.out.post(RecordEnd, c.id, nil)
 	}
 }
 
-// CancelRead and CancelWrite both abort the channel in both directions.
+// CancelRead discards what has arrived, and all further data.
 func (c *channel) CancelRead(quic.StreamErrorCode) {
 	c.update(func() {
 		c.aborted = true
 		c.freeBuffer()
-		c.sendEnd()
 	})
 }
 
-func (c *channel) CancelWrite(code quic.StreamErrorCode) { c.CancelRead(code) }
+// CancelWrite aborts the channel in both directions.
+func (c *channel) CancelWrite(code quic.StreamErrorCode) {
+	c.CancelRead(code)
+	c.update(c.sendEnd)
+}
