@@ -18,7 +18,6 @@ func TestLogTimeAcrossTransfers(t *testing.T) {
 	nodes := newCluster(t, 3, func(c *Config) {
 		steady(c)
 		c.Clock, c.Timings.Commit = clock, time.Hour
-		c.Timings.Pilot = time.Hour // a jump during a sync looks like a slow disk, and the autopilot would transfer leadership
 	})
 	leader, others := leaderOf(t, nodes)
 	ctx := testCtx(t)

@@ -61,7 +61,6 @@ func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindR
 		Fresh:      !c.hadState && !c.complete.Load(),
 		Removed: c.group.LeaderTerm() != nil &&
 			c.isRemoved(req.GetNode()),
-		DiskSlowness: float32(c.group.DiskSlowness()),
 		Level:        c.record.Level(),
 		Stopping:     c.declines.Load(),
 		DiskState:    uint32(c.group.DiskState()),

@@ -21,7 +21,7 @@ func (n *Node) newLinkKeeper() *links.Keeper {
 
 // localLinks describes this node's links to operators.
 func (n *Node) localLinks() operator.LocalLinks {
-	l := operator.LocalLinks{NoManagementPort: n.links.Broken(), Heard: n.cluster.HeardServers()}
+	l := operator.LocalLinks{NoManagementPort: n.links.Broken(), Heard: n.cluster.HeardServers(), Slow: n.cluster.Contact().Slow}
 	if n.serves.Load() {
 		l.NoUserPort = n.server.BlockedNodes()
 	}

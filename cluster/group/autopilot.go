@@ -25,18 +25,7 @@ type autopilot struct {
 	// last is the text of the error of the autopilot's previous round, or empty. The same error is not logged twice in
 	// a row.
 	last string
-	// yields is the earliest time of the next leadership transfer to a server
-	// with a faster disk.
-	yields time.Duration
 }
-
-const (
-	// A leader with a slow disk transfers its leadership. yieldFrom is the fraction of recent time spent in slow writes
-	// (raftlog.Guard.SlowWriteFraction) at which the leader tries that. The new leader's fraction must be lower by at
-	// least the factor yieldTimes.
-	yieldFrom  = 1. / 4
-	yieldTimes = 4
-)
 
 func (v *Voters) runAutopilot(ctx context.Context) {
 	// A new leader does not know how long voters have been dead, so it counts
@@ -48,7 +37,6 @@ func (v *Voters) runAutopilot(ctx context.Context) {
 		v.pilotRounds.Add(1)
 		a.observeVoters(ctx, v)
 		v.g.transferLeadershipIfDiskLow(ctx)
-		a.transferLeadershipIfDiskSlow(ctx, v)
 		pending, err := a.changeVotersIfDue(ctx, v)
 		pause = v.g.cfg.Timings.Pilot
 		if pending {
@@ -195,22 +183,6 @@ func (a *autopilot) replaceableVoter(v *Voters, fresh bool) (id string) {
 		}
 	}
 	return id
-}
-
-// transferLeadershipIfDiskSlow transfers leadership if this node's disk is slow and another
-// voter's is not. Every write waits for the leader's disk, but never for a single follower's.
-func (a *autopilot) transferLeadershipIfDiskSlow(ctx context.Context, v *Voters) {
-	slow, now := v.g.guard.SlowWriteFraction(), v.g.cfg.Clock.Now()
-	if slow < yieldFrom || now < a.yields {
-		return
-	}
-	a.yields = now + v.g.cfg.Timings.VoterPace
-	err := v.g.transferToFasterDisk(ctx, slow/yieldTimes)
-	if err != nil && (ctx.Err() == nil || v.g.ctx.Err() != nil) { // ignore an error that the loss of leadership caused
-		v.g.cfg.Log.Debug("this node's disk is slow, and it still leads", "why", err)
-		return
-	}
-	v.g.cfg.Log.Warn("this node's disk is slow, and all writes waited for it: another server leads now")
 }
 
 // logError logs err unless it is the same as the last error logged.

@@ -2,11 +2,11 @@ package group
 
 import (
 	"context"
-	"errors"
-	"slices"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/contact"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // methodPing carries the pings with which servers check that they can reach each other in both directions (package
@@ -17,7 +17,8 @@ var methodPing = peer.Method[contact.Ping, contact.Pong]{Name: "contact.ping", S
 func (g *Group) newContactWatch() *contact.Watch {
 	return contact.NewWatch(contact.Config{
 		Self: g.cfg.ID, Round: g.cfg.Timings.Heartbeat / 2, Facts: g.contactFacts, Ping: g.sendPing,
-		OnCutOff: g.cfg.OnIsolated, HandOver: g.handOver, Clock: g.cfg.Clock, Log: g.cfg.Log,
+		DiskWait: func() time.Duration { return g.guard.OldestPendingWriteAge() },
+		OnCutOff: g.cfg.OnIsolated, OnLateLeader: g.replaceLateLeader, Clock: g.cfg.Clock, Log: g.cfg.Log,
 	})
 }
 
@@ -30,6 +31,7 @@ func (g *Group) contactFacts() contact.Facts {
 	return contact.Facts{
 		Leader: leader, Term: g.raft.CurrentTerm(), Voters: g.latestVoters(), LastContact: g.raft.LastContact(),
 		LastIndex: g.raft.LastIndex(), Commit: g.raft.CommitIndex(), DiskBusy: g.guard.OldestPendingWriteAge() > 0 || g.CannotAppend(),
+		SyncTime: g.syncTime(), Traffic: g.trans.Traffic(),
 	}
 }
 
@@ -40,20 +42,13 @@ func (g *Group) sendPing(ctx context.Context, to string, ping contact.Ping) (con
 	return CallServer(ctx, g, to, methodPing, ping)
 }
 
-// handOver transfers the leadership to one of the voters with the given ids. It is called when too few voters can
-// connect to this leader. The next leader most likely cannot connect to this server either, so after a transfer
-// handOver calls Config.OnIsolated, which makes this node's worker give up its sessions at once.
-func (g *Group) handOver(ctx context.Context, successors []string) error {
-	err := g.transferIf(ctx, func(s serverStatus) error {
-		if !slices.Contains(successors, s.id) {
-			return errors.New("it has no links with a majority of the voters")
-		}
-		return nil
-	})
-	if err == nil {
-		g.cfg.OnIsolated()
+// syncTime returns how long a write to this server's disk takes at present. A disk that is short of space counts as the
+// slowest, because this server would give the leadership back (transferLeadershipIfDiskLow).
+func (g *Group) syncTime() time.Duration {
+	if g.DiskState() != wire.DiskOK {
+		return g.cfg.Timings.Stall
 	}
-	return err
+	return max(g.guard.LastSyncTime(), g.guard.OldestPendingWriteAge())
 }
 
 // contactFaults returns a cut_off fault if this server's link with a working leader is broken in either direction, and
@@ -64,7 +59,7 @@ func (g *Group) contactFaults(whyAlone string) []Fault {
 	if !status.CutOff && status.Loss != contact.LostOutbound {
 		return nil
 	}
-	return []Fault{{FaultCutOff, status.Loss.String() + ", so this node serves no clients (is a firewall in the way?)" + whyAlone}}
+	return []Fault{{FaultCutOff, status.Loss.String() + ", so this node serves no clients (check its network and firewall)" + whyAlone}}
 }
 
 // IsOutOfContact reports whether this server has lost its link with a working leader, and does not exchange pings with

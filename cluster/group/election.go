@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -35,6 +36,34 @@ func (g *Group) ReportServerEnded(id string) {
 		}
 		g.replaceLeader(id, "the leader's process has ended", g.NeedsElection)
 	})
+}
+
+// lateLeader records that a majority has found the leader of a term late.
+type lateLeader struct {
+	id   string
+	term uint64
+	// until is when Raft's own timeouts have given the other voters a second chance to be elected.
+	until time.Duration
+}
+
+// replaceLateLeader takes part in an early election to replace the given leader of the given term, unless this server
+// does so already. It does not block.
+func (g *Group) replaceLateLeader(id string, term uint64) {
+	now, last := g.cfg.Clock.Now(), g.late.Load()
+	// The first candidate may have raised the term already.
+	if g.raft.CurrentTerm() > term+1 || last != nil && last.term >= term && now < last.until {
+		return
+	}
+	if g.NeedsElection(id) && g.late.CompareAndSwap(last, &lateLeader{id, term, now + 3*g.raftTimings().Election}) {
+		g.GoUnlessClosing(func() { g.replaceLeader(id, "a prompt majority finds the leader late", g.NeedsElection) })
+	}
+}
+
+// mustYield reports whether a candidate has just been replaced for being late. Its log is often the longest, so it would
+// win if the early election failed. It yields only for a time, because it may become the only voter that can win.
+func (g *Group) mustYield(candidate raft.ServerID) bool {
+	late := g.late.Load()
+	return late != nil && late.id == string(candidate) && g.cfg.Clock.Now() < late.until
 }
 
 // replaceLeader starts an early election to replace the lost leader with the given id. To avoid a split vote, it first
@@ -71,11 +100,14 @@ func (g *Group) NeedsElection(ended string) bool {
 
 // electionRank asks the other voters for their last log index, and returns how many are better candidates than this
 // node: their log is longer, or as long and their id is lower. The argument is the id of the lost leader, which is not
-// asked. Voters that do not respond are not counted.
+// asked. Voters that do not respond are not counted. A voter that is out of contact comes last.
 func (g *Group) electionRank(ended string) (before int) {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Heartbeat/electionStepDivisor)
 	defer cancel()
 	others := g.rivals(ended)
+	if g.IsOutOfContact() {
+		return len(others)
+	}
 	// The leader's entries may still arrive. Each voter reads its own last index
 	// before it requests the others', so that two voters never both consider
 	// their own log the longer.
@@ -84,7 +116,8 @@ func (g *Group) electionRank(ended string) (before int) {
 	for _, s := range others {
 		if !g.GoUnlessClosing(func() {
 			resp, err := g.cfg.Find(ctx, s.Addr)
-			last <- err == nil && resp.GetNode() == s.ID && (resp.GetLast() > own || resp.GetLast() == own && s.ID < g.cfg.ID)
+			canLead := err == nil && resp.GetNode() == s.ID && !resp.GetOutOfContact()
+			last <- canLead && (resp.GetLast() > own || resp.GetLast() == own && s.ID < g.cfg.ID)
 		}) {
 			return 0
 		}

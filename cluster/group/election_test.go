@@ -3,7 +3,11 @@ package group
 import (
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -35,5 +39,39 @@ func TestElectionRankCountsEveryNeededVoter(t *testing.T) {
 				t.Errorf("%d voters are better candidates, want %d", got, c.want)
 			}
 		})
+	}
+}
+
+// An isolation also closes the connection over which a server has started its last early election.
+func TestEarlyElectionAfterAnIsolation(t *testing.T) {
+	t.Parallel()
+	servers := newToyGroup(t, 1, 1, nil)
+	for range 2 {
+		s, _ := leaderOf(t, servers)
+		term := s.raft.CurrentTerm()
+		s.startElection("a test")
+		rig.Eventually(t, "an election", func() bool { return s.raft.CurrentTerm() > term && s.raft.State() == raft.Leader })
+		s.setIsolated(true)
+		s.setIsolated(false)
+	}
+}
+
+// Raft grants its leader's pre-votes, so only the verdict can deny them here.
+func TestLateLeaderYieldsForATime(t *testing.T) {
+	t.Parallel()
+	leader, others := leaderOf(t, newToyGroup(t, 2, 2, nil))
+	voter := others[0]
+	id := raft.ServerID(voter.cfg.ID)
+	req := &raft.RequestPreVoteRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.cfg.ID), Addr: []byte(leader.cfg.Advertise)},
+		Term:      100, LastLogTerm: 99,
+	}
+	for _, left := range []time.Duration{0, time.Hour} {
+		voter.late.Store(&lateLeader{id: leader.cfg.ID, until: voter.cfg.Clock.Now() + left})
+		var resp raft.RequestPreVoteResponse
+		rig.Must(t, leader.trans.RequestPreVote(id, transport.Address(id), req, &resp))
+		if resp.Granted != (left == 0) {
+			t.Errorf("with %v left to yield, the pre-vote is granted: %v", left, resp.Granted)
+		}
 	}
 }

@@ -46,6 +46,8 @@ type Group struct {
 	health  health
 	watch   leaderWatch
 	contact *contact.Watch
+	// late is the last leader that this voter has helped to replace for being late, or nil.
+	late atomic.Pointer[lateLeader]
 	// awaitedEntries counts the entries that this server has handed to Raft as leader, and whose results it still waits
 	// for. While the count is 0, the state machine need not build results; see resultSkipper.
 	awaitedEntries atomic.Int64
@@ -205,7 +207,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	g.trans = transport.New(g.ctx, transport.Config{
 		Self: g.cfg.Advertise, Addresses: g, Dial: g.cfg.RaftDial, Members: g.cfg.Members,
 		Refused: func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
-		Synced:  g.log.WaitUntilSynced, Leads: g.replicatesTo, Voters: g.latestVoters,
+		Synced:  g.log.WaitUntilSynced, Leads: g.replicatesTo, Voters: g.latestVoters, MustYield: g.mustYield,
 		Applied: g.appliedIndex, Compacted: func() uint64 { return g.boundary.Position().Index },
 		PauseSnapshots: g.compactor.pause, DiskSpace: g.cfg.DiskSpace, Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
 	})

@@ -137,7 +137,3 @@ func (g *Group) LastIndex() uint64 {
 	}
 	return 0
 }
-
-// DiskSlowness returns the fraction, from 0 to 1, of about the last twenty seconds that this node has spent in slow
-// disk writes; see raftlog.Guard.SlowWriteFraction.
-func (g *Group) DiskSlowness() float64 { return g.guard.SlowWriteFraction() }

@@ -25,8 +25,6 @@ type serverStatus struct {
 	behind uint64
 	// last is the index of the last entry in the server's log.
 	last uint64
-	// slow is the fraction of recent time, from 0 to 1, that the server has spent in slow disk writes.
-	slow float64
 	disk wire.DiskState
 	// outOfContact is true if the server has lost its link with the leader, and has no links with a majority of the
 	// voters either. It must then not be given the leadership.
@@ -56,7 +54,6 @@ func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, erro
 		fresh:        resp.GetFresh(),
 		behind:       commit - min(commit, resp.GetLast()),
 		last:         resp.GetLast(),
-		slow:         float64(resp.GetDiskSlowness()),
 		disk:         wire.DiskState(resp.GetDiskState()),
 		id:           s.ID,
 		outOfContact: resp.GetOutOfContact(),

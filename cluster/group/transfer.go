@@ -38,21 +38,6 @@ func (g *Group) TransferLeadershipTo(ctx context.Context, id string) error {
 	})
 }
 
-// transferToFasterDisk transfers leadership to a voter with a fast disk. The argument is the highest fraction of recent
-// time that the voter may have spent in slow writes. The voter's free space (DiskState) must also be no worse than this
-// server's. The errors are those of TransferLeadership.
-func (g *Group) transferToFasterDisk(ctx context.Context, slow float64) error {
-	return g.transferIf(ctx, func(w serverStatus) error {
-		switch {
-		case w.slow > slow:
-			return errors.New("its disk is slow, too")
-		case w.disk > g.DiskState():
-			return errors.New("its disk is low")
-		}
-		return nil
-	})
-}
-
 // transferIf transfers leadership to a voter that responds, has caught up, and is accepted by the callback check. The
 // callback gets each candidate's status, and returns nil to accept the candidate, or the reason to reject it. The
 // errors are those of TransferLeadership.

@@ -14,6 +14,21 @@ type LocalLinks struct {
 	NoUserPort       []string `json:"no_user_port,omitempty"`
 	// Heard has nodes whose messages arrive here.
 	Heard []string `json:"heard,omitempty"`
+	// Slow is true if the node's own link is often late, although the node still serves.
+	Slow bool `json:"slow,omitempty"`
+}
+
+// addLinkFaults adds the faults of the nodes with slow links. They are no faults of /readyz, because such a node serves.
+func addLinkFaults(st *admin.Status, reports map[string]nodeReport) {
+	for i := range st.Nodes {
+		if n := &st.Nodes[i]; reports[n.ID].Links.Slow {
+			st.Healthy = false
+			n.Faults = append(n.Faults, admin.Fault{
+				Code:    admin.FaultSlowLink,
+				Message: "its link with the other nodes is slow, or loses packets (slow_link): check its network",
+			})
+		}
+	}
 }
 
 // listBrokenLinks returns the broken links from the nodes that have sent a report. It leaves out the links to a node of

@@ -164,6 +164,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	addAppFaults(&out, missingApps)
 	addCallFaults(&out, reports)
 	addDiskFaults(&out)
+	addLinkFaults(&out, reports)
 	o.cfg.State.View(func(st *store.Reader) { out.BrokenLinks = listBrokenLinks(out.Nodes, reports, st.Cells().AnyWorker) })
 	out.Healthy = out.Healthy && len(out.BrokenLinks) == 0
 	addBackupTrouble(&out, backupPolicy{&o.cfg}.current())

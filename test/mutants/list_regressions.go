@@ -111,7 +111,7 @@ var regressions = []Mutant{
 		Fault:     "a leader that nobody can dial keeps its leadership",
 		Storm:     "closed-port",
 		Edits: []Edit{
-			{"internal/raft/contact/contact.go", "if t.addStrike(t.facts.Term) < strikesMax {", "if true {"},
+			{"internal/raft/contact/contact.go", "if t.findsLeaderLate() {", "if false {"},
 		},
 	},
 }

@@ -162,7 +162,7 @@ func TestLeaderStaysWithoutABetterOne(t *testing.T) {
 
 // Of five voters, one is down, and two of the others cannot dial the leader. They are no majority by themselves, and
 // neither is the leader with the third.
-func TestLeaderWithTooFewCallersHandsOver(t *testing.T) {
+func TestLeaderWithTooFewCallersIsReplaced(t *testing.T) {
 	sceneOfVoters(t, 5, func(s *stage) {
 		j := s.seatedJury()
 		m := s.byRole()
@@ -170,7 +170,7 @@ func TestLeaderWithTooFewCallersHandsOver(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		before := s.status()
 		s.net.setRules(map[dial]bool{{m[1].ip, m[0].mgmt()}: true, {m[2].ip, m[0].mgmt()}: true})
-		// After the handover the former leader is a follower that the back end's node cannot dial. It may still own its
+		// After the election the former leader is a follower that the back end's node cannot dial. It may still own its
 		// witness, and that of the voter that is down.
 		paths := pathsVia(m[1])
 		callDirectly := paths[1].write

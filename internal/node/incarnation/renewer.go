@@ -144,7 +144,8 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 
 // sendRenewal sends a renewal to its voter, and passes the response to the holder.
 func (r *renewer) sendRenewal(ctx context.Context, renewal lease.Renewal, t, slept time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, t) // a later promise would have expired already
+	// After t the promise has expired, but the response still shows that there is a leader (L6).
+	ctx, cancel := context.WithTimeout(ctx, lease.Patience(t))
 	defer cancel()
 	grant, err := r.group.SendRenewal(ctx, r.id, renewal)
 	if err != nil {

@@ -1,20 +1,22 @@
-// Package contact finds out whether a server takes part in the log in both directions (P11).
+// Package contact finds out whether a server takes part in the log promptly, and in both directions (P11).
 //
 // Raft only needs the leader's connections to its followers. A worker also needs its own connection to the leader, for
 // its proposals. A firewall can block either without the other, and neither Raft nor a lease notices: heartbeats show
 // that the leader can dial out, and renewals that the worker can.
 //
-// So time is divided into rounds. In each round a follower pings its leader, and says whether it hears the leader. Three
-// rules follow from the pings:
+// So time is divided into rounds. In each round a follower pings its leader, and says whether it hears the leader. After
+// a late response it has doubts, and pings all voters, which then ping each other too. Four rules follow from the pings:
 //
-//  1. A leader has a quorum while it forms a majority with the voters that hear it and ping it.
+//  1. A leader has a quorum while it forms a majority with the voters that hear it, ping it, and know no prompter
+//     majority. Without a quorum it fences nobody for missed renewals, which may be its own fault.
 //  2. A follower is cut off if it has lost one of the two directions while a leader has a quorum. It then gives up its
 //     sessions, because the others can serve them. A follower that knows no leader with a quorum pings all voters, and learns from
 //     them whether there is one. In an election or an outage no leader has a quorum, so nobody is cut off. A follower that
 //     hears a leader but can dial no majority cannot ask, and is cut off too.
-//  3. A leader without a quorum transfers leadership to a voter that exchanges pings with a majority. If there is no such
-//     voter, no other leader would do better, and the leader stays. So leadership never goes round in a circle. Until
-//     that is decided, the leader fences nobody: the renewals that it misses may be its own fault.
+//  3. A voter that finds the leader late has it replaced, if it forms a majority with prompter voters that consent. The
+//     leader has no part in that. If there is no such majority, no other leader would do better, and the leader stays.
+//  4. A follower that finds most voters late, while the leader has a prompt majority, is late itself. It is cut off
+//     until the leader has responded promptly for some time.
 //
 // All waits count rounds and not time, so a process that was paused does not blame the network. The findings are hints:
 // a wrong one costs a fence or an election, which are safe at any time.
@@ -43,9 +45,21 @@ type Ping struct {
 	From string `json:"from"`
 	// Hears is the id of the leader whose messages reach the sender, or empty.
 	Hears string `json:"hears,omitempty"`
+	// Doubts is true if the sender's leader has been late. The recipient then compares its links too.
+	Doubts bool `json:"doubts,omitempty"`
+	// Distrusts is true if the sender also knows a majority that is prompter than its leader.
+	Distrusts bool `json:"distrusts,omitempty"`
+	// ConsentTerm is the term whose leader the sender would help to replace, or 0.
+	ConsentTerm uint64 `json:"consent_term,omitempty"`
+	// Replace is the id of that leader, once a majority consents. The recipient then takes part in the election.
+	Replace string `json:"replace,omitempty"`
+	// Padding tests whether large packets arrive. The response repeats it.
+	Padding string `json:"padding,omitempty"`
+
+	round int // in which the ping was sent; known only to the sender
 }
 
-// Pong is the response to a Ping. The zero value stands for the response of a server that does not know pings.
+// Pong is the response to a Ping.
 type Pong struct {
 	// QuorumTerm is the term of a leader with a quorum, or 0. That leader is the responder, or has just told it so.
 	QuorumTerm uint64 `json:"quorum_term,omitempty"`
@@ -53,8 +67,15 @@ type Pong struct {
 	Leads bool `json:"leads,omitempty"`
 	// Commit is the responder's commit index.
 	Commit uint64 `json:"commit,omitempty"`
-	// HasMajority is true if the responder exchanges pings with a majority of the voters, itself included.
-	HasMajority bool `json:"has_majority,omitempty"`
+	// Uncommitted counts the entries after Commit in the responder's log.
+	Uncommitted uint64 `json:"uncommitted,omitempty"`
+	// LeadsPromptly tells a server with doubts that the responder leads a majority which has none.
+	LeadsPromptly bool `json:"leads_promptly,omitempty"`
+	// Busy is the delay that the responder's load explains.
+	Busy time.Duration `json:"busy,omitempty"`
+	// DiskWait is for how long the responder's oldest pending write has lasted.
+	DiskWait time.Duration `json:"disk_wait,omitempty"`
+	Padding  string        `json:"padding,omitempty"`
 }
 
 // Facts is the state of this server's Raft at the start of a round.
@@ -68,6 +89,12 @@ type Facts struct {
 	LastIndex, Commit uint64
 	// DiskBusy is true if this server's disk keeps it from storing more entries at present.
 	DiskBusy bool
+	// SyncTime is how long a write to this server's disk takes at present.
+	SyncTime time.Duration
+	// Traffic counts the bytes that this server's Raft has sent and received.
+	Traffic uint64
+	// Busy is the delay that this server's load explains. The Watch sets it.
+	Busy time.Duration
 }
 
 // Loss says what a follower has lost. The zero value is no loss.
@@ -80,6 +107,8 @@ const (
 	LostOutbound
 	// LostEntries means that the leader's heartbeats arrive, but not its entries.
 	LostEntries
+	// LostPromptness means that messages arrive, but too many of them late.
+	LostPromptness
 )
 
 // String describes the loss for an operator.
@@ -91,6 +120,8 @@ func (l Loss) String() string {
 		return "this node cannot connect to the leader's management port"
 	case LostEntries:
 		return "the leader's heartbeats reach this node, but its entries do not"
+	case LostPromptness:
+		return "this node's link with the other nodes is slow, or loses packets"
 	}
 	return "this node takes part in the log"
 }
@@ -100,14 +131,15 @@ type Status struct {
 	// Loss is set once it has lasted for PatienceRounds, also in an outage of the whole cell. The server's replica may
 	// then be out of date.
 	Loss Loss
-	// CutOff is true if the Loss is this server's own fault, by rule 2.
+	// CutOff is true if the Loss is this server's own fault, by rule 2 or 4.
 	CutOff bool
-	// HasMajority is as in Pong. Voters ping each other only while they know no leader with a quorum.
+	// Slow is true if this server is late by its own fault, but too seldom to be cut off.
+	Slow bool
+	// HasMajority is true if this server exchanges pings with a majority of the voters, itself included, and is not cut
+	// off for being late. Voters ping each other only when something is wrong.
 	HasMajority bool
-	// Successors is set on a leader that must transfer leadership. It lists the voters that can take it.
-	Successors []string
-	// MayHandOver is true on a leader that has Successors, or that had a quorum a moment ago and may have some soon.
-	MayHandOver bool
+	// MayBeReplaced is true on a leader without a quorum, except in the first rounds of its term.
+	MayBeReplaced bool
 }
 
 // received is a message, and the round in which it arrived.
@@ -119,11 +151,24 @@ type received[T any] struct {
 // Tracker applies the rules of this package to one server. It does no IO and reads no clock. It is not safe for
 // concurrent use.
 type Tracker struct {
-	self  string
-	round int
-	facts Facts // of the current round
-	pings map[string]received[Ping]
-	pongs map[string]received[Pong]
+	self      string
+	roundTime time.Duration
+	round     int
+	facts     Facts // of the current round
+	pings     map[string]received[Ping]
+	pongs     map[string]received[Pong]
+	links     map[string]link
+
+	leader       string // the latest leader that Raft has known
+	electedRound int    // the round in which this server learned of its election
+	// quorumRound and promptRound are the last rounds in which the leader was known to have a quorum, and a prompt one.
+	quorumRound, promptRound int
+	awaitsEntries            bool // the leader has further entries, and none arrived in the last round
+	onProbation              bool // this server is cut off by rule 4
+
+	logGrows    bool // several entries arrived in the last round
+	compared    bool // the result of comparesLinks at the last ping
+	paddedRound int  // the round of the last padded ping
 
 	heardRound int  // the last round before which a leader was heard
 	hasPinged  bool // the last ping had recipients
@@ -137,19 +182,32 @@ type Tracker struct {
 	lastQuorumTerm uint64
 }
 
-// NewTracker returns the Tracker of the server with the id self.
-func NewTracker(self string) *Tracker {
-	return &Tracker{self: self, pings: map[string]received[Ping]{}, pongs: map[string]received[Pong]{}}
+// NewTracker returns the Tracker of the server with the id self, for rounds of the given length.
+func NewTracker(self string, round time.Duration) *Tracker {
+	return &Tracker{
+		self: self, roundTime: round, promptRound: -historyRounds,
+		pings: map[string]received[Ping]{}, pongs: map[string]received[Pong]{}, links: map[string]link{},
+	}
 }
 
-// ReceivePing records another server's ping, and returns the response.
+// ReceivePing records another server's ping, and returns the response. The caller adds Busy and DiskWait.
 func (t *Tracker) ReceivePing(p Ping) Pong {
 	t.pings[p.From] = received[Ping]{p, t.round}
-	return Pong{QuorumTerm: t.quorumTerm(), Leads: t.facts.Leader == t.self, Commit: t.facts.Commit, HasMajority: t.hasMajority()}
+	pong := Pong{
+		Leads: t.facts.Leader == t.self, LeadsPromptly: p.Doubts && t.leadsPromptly(), Padding: p.Padding,
+		Commit: t.facts.Commit, Uncommitted: t.facts.LastIndex - min(t.facts.Commit, t.facts.LastIndex),
+	}
+	if t.leaderLink().lateIn(1) == 0 { // what a late leader has said may no longer be true
+		pong.QuorumTerm = t.quorumTerm()
+	}
+	return pong
 }
 
-// ReceivePong records a voter's response to a ping.
-func (t *Tracker) ReceivePong(from string, p Pong) { t.pongs[from] = received[Pong]{p, t.round} }
+// ReceivePong records a voter's response to a ping from NextPing, and how long the response took.
+func (t *Tracker) ReceivePong(from string, ping Ping, p Pong, took time.Duration) {
+	t.pongs[from] = received[Pong]{p, t.round}
+	t.links[from] = t.links[from].withResponse(t.round-ping.round, t.isPrompt(p, took))
+}
 
 // Callers returns the ids of the servers whose pings have arrived lately.
 func (t *Tracker) Callers() (ids []string) {
@@ -166,17 +224,33 @@ func (t *Tracker) BeginRound(f Facts) Status {
 		t.heardRound = t.round
 	}
 	hasStored := f.LastIndex != t.facts.LastIndex
-	if (f.Leader == t.self) != (t.facts.Leader == t.self) { // a leader's strikes are not those of a follower
-		t.strikes = 0
+	t.logGrows = f.LastIndex > t.facts.LastIndex+1
+	t.advanceRound()
+	if f.Leader != "" && (f.Leader != t.leader || f.Term != t.facts.Term) {
+		t.leader = f.Leader
+		t.electedRound = t.round
 	}
 	t.facts = f
-	t.round++
-	dropOld(t.pings, t.round-recentRounds)
-	dropOld(t.pongs, t.round-recentRounds)
+	if t.quorumTerm() != 0 || t.round == t.electedRound {
+		t.quorumRound = t.round
+	}
 	if f.Leader == t.self {
 		return t.judgeLeader()
 	}
 	return t.judgeFollower(hasStored)
+}
+
+// advanceRound counts a round, and forgets what has become too old.
+func (t *Tracker) advanceRound() {
+	t.round++
+	dropOld(t.pings, t.round-recentRounds)
+	dropOld(t.pongs, t.round-recentRounds)
+	for id, l := range t.links {
+		t.links[id] = l.aged()
+		if l.sent == 0 {
+			delete(t.links, id)
+		}
+	}
 }
 
 // dropOld deletes the messages that arrived before the round oldest.
@@ -190,44 +264,50 @@ func dropOld[T any](messages map[string]received[T], oldest int) {
 
 // NextPing returns the ping of this round, and the ids of its recipients.
 func (t *Tracker) NextPing() (ping Ping, to []string) {
-	ping = Ping{From: t.self}
+	ping = Ping{From: t.self, Doubts: t.hasDoubts(), Distrusts: t.distrustsLeader(), round: t.round}
+	t.padIfDue(&ping)
+	if t.consents() {
+		ping.ConsentTerm = t.facts.Term
+	}
+	if t.findsLeaderLate() {
+		ping.Replace = t.leader
+	}
 	if t.hearsLeader() {
 		ping.Hears = t.facts.Leader
 	}
 	to = []string{t.facts.Leader}
-	if t.quorumTerm() == 0 || t.lostRounds > 0 {
+	if t.quorumTerm() == 0 || t.lostRounds > 0 || t.comparesLinks() {
 		to = append(to, t.facts.Voters...)
 	}
 	slices.Sort(to)
 	to = slices.DeleteFunc(slices.Compact(to), func(id string) bool { return id == "" || id == t.self })
 	t.hasPinged = len(to) > 0
+	for _, id := range to {
+		l := t.links[id]
+		l.sent |= 1
+		t.links[id] = l
+	}
 	return ping, to
 }
 
 func (t *Tracker) judgeLeader() Status {
 	t.lostRounds = 0
 	t.starvedRounds = 0
+	t.awaitsEntries = false
+	t.onProbation = false
+	t.strikes = 0
 	if t.quorumTerm() != 0 {
-		t.strikes = 0
 		t.lastQuorumTerm = t.facts.Term
 		return Status{HasMajority: true}
 	}
-	if t.addStrike(t.facts.Term) < strikesMax {
-		// A new leader has no quorum yet either, and must fence its lost predecessor without delay.
-		return Status{MayHandOver: t.lastQuorumTerm == t.facts.Term}
-	}
-	var successors []string
-	for _, id := range t.facts.Voters {
-		if t.pongs[id].message.HasMajority {
-			successors = append(successors, id)
-		}
-	}
-	return Status{Successors: successors, MayHandOver: len(successors) > 0}
+	// A new leader has no quorum yet either, and must fence its lost predecessor without delay.
+	return Status{MayBeReplaced: t.lastQuorumTerm == t.facts.Term || t.round-t.electedRound >= strikesMax}
 }
 
 // judgeFollower judges a server that does not lead. hasStored is true if its log has changed in the last round.
 func (t *Tracker) judgeFollower(hasStored bool) Status {
 	fromLeader, responds := t.pongs[t.facts.Leader]
+	t.awaitsEntries = !hasStored && !t.facts.DiskBusy && t.facts.LastIndex < fromLeader.message.Commit+fromLeader.message.Uncommitted
 	switch {
 	case hasStored || responds && t.facts.LastIndex >= fromLeader.message.Commit:
 		t.starvedRounds = 0
@@ -250,6 +330,7 @@ func (t *Tracker) judgeFollower(hasStored bool) Status {
 	case status.CutOff:
 		status.Loss = LostEntries
 	}
+	t.judgeOwnLinks(&status)
 	return status
 }
 
@@ -290,7 +371,7 @@ func (t *Tracker) quorumTerm() uint64 {
 		}
 		return 0
 	}
-	if t.formsMajority(func(id string) bool { return t.pings[id].message.Hears == t.self }) {
+	if t.formsMajority(func(id string) bool { return t.pings[id].message.Hears == t.self && !t.pings[id].message.Distrusts }) {
 		return t.facts.Term
 	}
 	return 0

@@ -7,6 +7,8 @@ import (
 	"time"
 )
 
+const testRound = 250 * time.Millisecond
+
 // cell plays rounds among trackers. Server a is always the leader.
 type cell struct {
 	ids      []string
@@ -15,17 +17,25 @@ type cell struct {
 	statuses map[string]Status
 	// blocked has the dials that fail, as "a>b". A server that is down neither plays nor responds.
 	blocked, down []string
+	// delay returns how long a ping takes. A ping that takes more than a round gets no response.
+	delay    func(from, to string, p Ping) time.Duration
+	diskWait map[string]time.Duration
+	// pings has each server's latest ping, and sent counts all pings.
+	pings map[string]Ping
+	sent  int
 }
 
 func newCell(voters string, spares ...string) *cell {
 	c := &cell{trackers: map[string]*Tracker{}, facts: map[string]*Facts{}, statuses: map[string]Status{}}
+	c.pings = map[string]Ping{}
+	c.delay = func(string, string, Ping) time.Duration { return 0 }
 	var voterIDs []string
 	for _, id := range voters {
 		voterIDs = append(voterIDs, string(id))
 	}
 	c.ids = slices.Concat(voterIDs, spares)
 	for _, id := range c.ids {
-		c.trackers[id] = NewTracker(id)
+		c.trackers[id] = NewTracker(id, testRound)
 		c.facts[id] = &Facts{Leader: "a", Term: 1, Voters: voterIDs}
 	}
 	c.play(PatienceRounds)
@@ -53,25 +63,33 @@ func (c *cell) playRound(id string) {
 	}
 	c.statuses[id] = tracker.BeginRound(*facts)
 	ping, recipients := tracker.NextPing()
+	c.pings[id] = ping
+	c.sent += len(recipients)
 	for _, to := range recipients {
-		if c.reaches(id, to) {
-			tracker.ReceivePong(to, c.trackers[to].ReceivePing(ping))
+		if took := c.delay(id, to, ping); c.reaches(id, to) && took <= testRound {
+			pong := c.trackers[to].ReceivePing(ping)
+			pong.Busy = c.facts[to].Busy
+			pong.DiskWait = c.diskWait[to]
+			tracker.ReceivePong(to, ping, pong, took)
 		}
 	}
 }
 
-// verdict lists the servers that are cut off, and those to which the leader hands over.
+// verdict lists the servers that are cut off, and those that ask to replace the leader.
 func (c *cell) verdict() string {
-	var cutOff []string
+	var cutOff, accusers []string
 	for _, id := range c.ids {
 		if c.statuses[id].CutOff {
 			cutOff = append(cutOff, id)
 		}
+		if c.pings[id].Replace != "" {
+			accusers = append(accusers, id)
+		}
 	}
-	return fmt.Sprintf("cut off %v, successors %v", cutOff, c.statuses["a"].Successors)
+	return fmt.Sprintf("cut off %v, accusers %v", cutOff, accusers)
 }
 
-const noVerdict = "cut off [], successors []"
+const noVerdict = "cut off [], accusers []"
 
 func TestVerdicts(t *testing.T) {
 	for _, tc := range []struct {
@@ -80,20 +98,20 @@ func TestVerdicts(t *testing.T) {
 		want          string
 	}{
 		{"nothing is blocked", "abc", nil, nil, noVerdict},
-		{"the leader cannot dial a follower", "abc", []string{"a>b"}, nil, "cut off [b], successors []"},
-		{"a follower cannot dial the leader", "abc", []string{"b>a"}, nil, "cut off [b], successors []"},
-		{"neither can dial the other", "abc", []string{"a>b", "b>a"}, nil, "cut off [b], successors []"},
-		{"a follower can dial nobody", "abc", []string{"b>a", "b>c"}, nil, "cut off [b], successors []"},
-		{"the leader cannot dial a node without a vote", "abc", []string{"a>z"}, nil, "cut off [z], successors []"},
-		{"the only voter", "a", []string{"a>z"}, nil, "cut off [z], successors []"},
+		{"the leader cannot dial a follower", "abc", []string{"a>b"}, nil, "cut off [b], accusers []"},
+		{"a follower cannot dial the leader", "abc", []string{"b>a"}, nil, "cut off [b], accusers []"},
+		{"neither can dial the other", "abc", []string{"a>b", "b>a"}, nil, "cut off [b], accusers []"},
+		{"a follower can dial nobody", "abc", []string{"b>a", "b>c"}, nil, "cut off [b], accusers []"},
+		{"the leader cannot dial a node without a vote", "abc", []string{"a>z"}, nil, "cut off [z], accusers []"},
+		{"the only voter", "a", []string{"a>z"}, nil, "cut off [z], accusers []"},
 		{"two followers cannot dial each other", "abc", []string{"b>c", "c>b"}, nil, noVerdict},
-		{"nobody can dial the leader", "abc", []string{"b>a", "c>a", "z>a"}, nil, "cut off [], successors [b c]"},
-		{"the leader is down", "abc", nil, []string{"a"}, noVerdict},
+		{"nobody can dial the leader", "abc", []string{"b>a", "c>a", "z>a"}, nil, "cut off [], accusers [b c]"},
+		{"the leader is down", "abc", nil, []string{"a"}, "cut off [], accusers [b c]"},
 		{"both followers are down", "abc", nil, []string{"b", "c"}, noVerdict},
-		{"two of five cannot dial the leader", "abcde", []string{"b>a", "c>a"}, nil, "cut off [b c], successors []"},
-		{"and a third is down", "abcde", []string{"b>a", "c>a"}, []string{"e"}, "cut off [], successors [b c d]"},
-		{"two hear the leader, and two others can dial it", "abcde", []string{"b>a", "c>a", "a>d", "a>e"}, nil, "cut off [], successors [b c]"},
-		{"no voter would be a better leader", "abc", []string{"b>a", "c>a", "c>b"}, nil, "cut off [c], successors []"},
+		{"two of five cannot dial the leader", "abcde", []string{"b>a", "c>a"}, nil, "cut off [b c], accusers []"},
+		{"and a third is down", "abcde", []string{"b>a", "c>a"}, []string{"e"}, "cut off [], accusers [b c]"},
+		{"two hear the leader, and two others can dial it", "abcde", []string{"b>a", "c>a", "a>d", "a>e"}, nil, "cut off [], accusers [b c]"},
+		{"no voter would be a better leader", "abc", []string{"b>a", "c>a", "c>b"}, nil, "cut off [c], accusers []"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := newCell(tc.voters, "z")
@@ -110,7 +128,7 @@ func TestVerdicts(t *testing.T) {
 				c.play(1)
 			}
 			c.blocked, c.down = nil, nil
-			c.play(PatienceRounds / 2)
+			c.play(probationRounds + 1)
 			if got := c.verdict(); got != noVerdict {
 				t.Errorf("after the repair: %s", got)
 			}
@@ -167,12 +185,12 @@ func TestEachTermHasItsOwnPatience(t *testing.T) {
 // reports a leader with a quorum for some rounds.
 func TestLeaderStopsBeforeTheFirstPing(t *testing.T) {
 	c := newCell("abc")
-	c.trackers["b"] = NewTracker("b")
+	c.trackers["b"] = NewTracker("b", testRound)
 	c.down = []string{"a"}
 	for round := range 2 * PatienceRounds {
 		c.play(1)
-		if got := c.verdict(); got != noVerdict {
-			t.Fatalf("in round %d: %s", round, got)
+		if c.statuses["b"].CutOff || c.statuses["c"].CutOff {
+			t.Fatalf("in round %d: %s", round, c.verdict())
 		}
 	}
 }

@@ -3,6 +3,7 @@ package contact
 import (
 	"context"
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,24 +16,27 @@ type Config struct {
 	Self  string        // this server's id
 	Round time.Duration // the length of a round; more than the interval between Raft's heartbeats
 	Facts func() Facts
+	// DiskWait returns for how long the oldest pending write to the disk has lasted, or 0.
+	DiskWait func() time.Duration
 	// Ping sends a ping to the server with the id to.
 	Ping func(ctx context.Context, to string, p Ping) (Pong, error)
 	// OnCutOff is called in each round in which this server is cut off. It must not block.
 	OnCutOff func()
-	// HandOver transfers the leadership to one of the servers with the given ids.
-	HandOver func(ctx context.Context, successors []string) error
-	Clock    env.Clock
-	Log      *slog.Logger
+	// OnLateLeader is called when a majority wants to replace the given leader of the given term. It is called on all
+	// voters of that majority at about the same time, and may be called repeatedly. It must not block.
+	OnLateLeader func(id string, term uint64)
+	Clock        env.Clock
+	Log          *slog.Logger
 }
 
 // Watch runs a Tracker: it sends the pings, and acts on the results. It is safe for concurrent use.
 type Watch struct {
-	cfg         Config
-	status      atomic.Pointer[Status]
-	handingOver atomic.Bool
+	cfg    Config
+	status atomic.Pointer[Status]
 
 	mu      sync.Mutex
 	tracker *Tracker
+	load    load
 	// inContact ends when this server is cut off. It is replaced when the server is well again.
 	inContact    context.Context
 	endInContact context.CancelFunc
@@ -40,8 +44,9 @@ type Watch struct {
 
 // NewWatch returns a Watch that finds no loss until Run has been called.
 func NewWatch(cfg Config) *Watch {
-	w := &Watch{cfg: cfg, tracker: NewTracker(cfg.Self)}
+	w := &Watch{cfg: cfg, tracker: NewTracker(cfg.Self, cfg.Round)}
 	w.status.Store(&Status{})
+	w.load.due = cfg.Clock.Now() + cfg.Round
 	w.inContact, w.endInContact = context.WithCancel(context.Background())
 	return w
 }
@@ -65,9 +70,15 @@ func (w *Watch) Callers() []string {
 
 // ServePing responds to another server's ping.
 func (w *Watch) ServePing(_ context.Context, p Ping) (Pong, error) {
+	if p.Replace != "" {
+		w.cfg.OnLateLeader(p.Replace, p.ConsentTerm)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.tracker.ReceivePing(p), nil
+	pong := w.tracker.ReceivePing(p)
+	pong.Busy = w.load.estimate(w.cfg.Clock.Now())
+	pong.DiskWait = w.cfg.DiskWait()
+	return pong, nil
 }
 
 // Run plays rounds until ctx ends, and then waits for its goroutines.
@@ -75,8 +86,11 @@ func (w *Watch) Run(ctx context.Context) {
 	var jobs sync.WaitGroup
 	defer jobs.Wait()
 	for env.Sleep(ctx, w.cfg.Clock, w.cfg.Round) == nil {
-		facts := w.cfg.Facts()
+		runtime.Gosched() // a timer jumps the queue for the processors, whose length the load must include
+		facts, now := w.cfg.Facts(), w.cfg.Clock.Now()
 		w.mu.Lock()
+		w.load.beginRound(now, w.cfg.Round, facts.Traffic)
+		facts.Busy = w.load.estimate(now)
 		status := w.tracker.BeginRound(facts)
 		ping, recipients := w.tracker.NextPing()
 		w.mu.Unlock()
@@ -87,8 +101,8 @@ func (w *Watch) Run(ctx context.Context) {
 		if status.CutOff {
 			w.cfg.OnCutOff()
 		}
-		if len(status.Successors) > 0 && w.handingOver.CompareAndSwap(false, true) {
-			jobs.Go(func() { w.handOver(ctx, status.Successors) })
+		if ping.Replace != "" {
+			w.cfg.OnLateLeader(ping.Replace, ping.ConsentTerm)
 		}
 	}
 }
@@ -117,19 +131,12 @@ func (w *Watch) publish(now Status) {
 func (w *Watch) sendPing(ctx context.Context, to string, ping Ping) {
 	ctx, cancel := context.WithTimeout(ctx, PatienceRounds*w.cfg.Round)
 	defer cancel()
+	began := w.cfg.Clock.Now()
 	pong, err := w.cfg.Ping(ctx, to, ping)
 	if err != nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.tracker.ReceivePong(to, pong)
-}
-
-func (w *Watch) handOver(ctx context.Context, successors []string) {
-	defer w.handingOver.Store(false)
-	w.cfg.Log.Warn("too few voters can connect to this leader's management port: it transfers leadership")
-	if err := w.cfg.HandOver(ctx, successors); err != nil && ctx.Err() == nil {
-		w.cfg.Log.Warn("this leader could not transfer leadership", "err", err)
-	}
+	w.tracker.ReceivePong(to, ping, pong, w.cfg.Clock.Now()-began)
 }

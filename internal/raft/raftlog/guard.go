@@ -34,9 +34,9 @@ type Guard struct {
 	Isolate      func(bool)
 	IsolateAfter time.Duration
 
-	fsync  histogram.Shared[time.Duration]
-	slow   slowness
-	writes pendingWrites
+	fsync    histogram.Shared[time.Duration]
+	lastSync atomic.Int64 // a time.Duration
+	writes   pendingWrites
 	// broken is set after a write failed. A later write could succeed without
 	// being durable, because the kernel discards pages that it could not sync.
 	broken atomic.Bool
@@ -47,7 +47,9 @@ func (g *Guard) runSyncedWrite(what string, fn func() error) error {
 	start := g.Clock.Now()
 	err := g.runWithTimeLimit(what, fn)
 	if err == nil {
-		g.fsync.Record(g.Clock.Now() - start)
+		took := g.Clock.Now() - start
+		g.fsync.Record(took)
+		g.lastSync.Store(int64(took))
 	}
 	return err
 }
@@ -58,8 +60,7 @@ func (g *Guard) runWithTimeLimit(what string, fn func() error) (err error) {
 	if g.broken.Load() {
 		return wire.Errorf(wire.Code_INTERNAL, "the disk has failed a write before: this node stops")
 	}
-	start := g.Clock.Now()
-	defer g.writes.end(g.writes.begin(start))
+	defer g.writes.end(g.writes.begin(g.Clock.Now()))
 	if g.Isolate != nil {
 		defer g.armIsolation()()
 	}
@@ -94,10 +95,7 @@ func (g *Guard) runWithTimeLimit(what string, fn func() error) (err error) {
 			)
 		}
 	}()
-	err = fn()
-	now := g.Clock.Now()
-	g.slow.addWrite(now, now-start)
-	return err
+	return fn()
 }
 
 // freeSpaceHint returns a suffix for an error message with the disk's free
@@ -114,9 +112,8 @@ func (g *Guard) freeSpaceHint() string {
 // is none.
 func (g *Guard) OldestPendingWriteAge() time.Duration { return g.writes.oldestAge(g.Clock.Now()) }
 
-// SlowWriteFraction returns the fraction, from 0 to 1, of about the last twenty seconds
-// that was spent in writes slower than 100 ms.
-func (g *Guard) SlowWriteFraction() float64 { return g.slow.slowFraction(g.Clock.Now()) }
+// LastSyncTime returns how long the latest synced write took.
+func (g *Guard) LastSyncTime() time.Duration { return time.Duration(g.lastSync.Load()) }
 
 // SyncTimes returns the latency distribution of all synced writes.
 func (g *Guard) SyncTimes() histogram.Durations { return g.fsync.Load() }

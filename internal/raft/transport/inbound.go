@@ -21,6 +21,7 @@ type inboundGuard struct {
 
 	appends   <-chan raft.RPC // the requests of append streams
 	onPreVote func(*raft.RequestPreVoteRequest)
+	mustYield func(raft.ServerID) bool // nil: nobody must
 
 	checked chan raft.RPC
 	closed  chan struct{}
@@ -31,7 +32,7 @@ type inboundGuard struct {
 func newInboundGuard(t raftNetwork, appends <-chan raft.RPC, onPreVote func(*raft.RequestPreVoteRequest), c Config) *inboundGuard {
 	g := &inboundGuard{
 		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, pauseSnapshots: c.PauseSnapshots, space: c.DiskSpace, log: c.Log,
-		appends: appends, onPreVote: onPreVote, checked: make(chan raft.RPC), closed: make(chan struct{}),
+		appends: appends, onPreVote: onPreVote, mustYield: c.MustYield, checked: make(chan raft.RPC), closed: make(chan struct{}),
 	}
 	g.running.Go(g.run)
 	return g
@@ -62,8 +63,7 @@ func (g *inboundGuard) run() {
 			trimAppend(req, g.compacted())
 			g.deliverIfFits(rpc, req.Entries)
 		case *raft.RequestPreVoteRequest:
-			g.onPreVote(req)
-			g.deliver(rpc)
+			g.handlePreVote(rpc, req)
 		default:
 			g.deliver(rpc)
 		}
@@ -75,6 +75,15 @@ func (g *inboundGuard) deliver(rpc raft.RPC) {
 	case g.checked <- rpc:
 	case <-g.closed:
 	}
+}
+
+func (g *inboundGuard) handlePreVote(rpc raft.RPC, req *raft.RequestPreVoteRequest) {
+	g.onPreVote(req)
+	if g.mustYield != nil && g.mustYield(raft.ServerID(req.ID)) {
+		rpc.Respond(&raft.RequestPreVoteResponse{Term: req.Term}, nil)
+		return
+	}
+	g.deliver(rpc)
 }
 
 // ask delivers a request, and waits for raft's response. It reports false if the transport was closed.

@@ -36,6 +36,7 @@ type streamLayer struct {
 	closed   bool
 	isolated int            // hung disk writes; no connections are allowed while positive
 	wg       sync.WaitGroup // inbound handlers
+	traffic  atomic.Uint64  // the bytes read and written on all connections
 }
 
 var _ raft.StreamLayer = (*streamLayer)(nil)
@@ -228,7 +229,7 @@ func (s *streamLayer) trackConn(c net.Conn, inbound bool, to raft.ServerID) *raf
 	if s.closed || s.isolated > 0 || (inbound && s.in >= connsMax) {
 		return nil
 	}
-	rc := &raftConn{Conn: c, layer: s, inbound: inbound, timeout: s.timeout, done: make(chan struct{})}
+	rc := &raftConn{Conn: countedConn{c, &s.traffic}, layer: s, inbound: inbound, timeout: s.timeout, done: make(chan struct{})}
 	s.conns[rc] = to
 	if inbound {
 		s.in++
@@ -320,6 +321,24 @@ func (s *streamLayer) Close() error {
 	}
 	s.wg.Wait()
 	return nil
+}
+
+// countedConn adds the bytes that it reads and writes to a counter.
+type countedConn struct {
+	net.Conn
+	bytes *atomic.Uint64
+}
+
+func (c countedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.bytes.Add(uint64(n))
+	return n, err
+}
+
+func (c countedConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.bytes.Add(uint64(n))
+	return n, err
 }
 
 // raftConn limits the size and duration of each request on an inbound

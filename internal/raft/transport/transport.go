@@ -51,7 +51,7 @@ var ErrNoSpace = wire.Errorf(wire.Code_UNAVAILABLE, "the server's disk has no ro
 // errTakingSnapshot rejects the leader's snapshot while this server is writing its own. The leader retries.
 var errTakingSnapshot = wire.Errorf(wire.Code_UNAVAILABLE, "the server is writing a snapshot of its own")
 
-// Config configures a Transport. All fields but DiskSpace are required.
+// Config configures a Transport. All fields but DiskSpace and MustYield are required.
 type Config struct {
 	// Self is this server's advertised address. Addresses returns Self for this
 	// server's id, and Address(id) for any other.
@@ -71,6 +71,8 @@ type Config struct {
 	Leads func(to raft.ServerID, term uint64) bool
 	// Voters returns the ids of the voters in raft's latest configuration.
 	Voters func() []string
+	// MustYield reports whether this server denies a candidate its pre-vote at present.
+	MustYield func(candidate raft.ServerID) bool
 	// Applied returns raft's applied index, and Compacted the last index of the newest snapshot
 	// that the state machine includes.
 	Applied, Compacted func() uint64
@@ -122,6 +124,9 @@ func New(ctx context.Context, c Config) *Transport {
 
 // Handle serves an inbound connection until it is closed, and closes it.
 func (t *Transport) Handle(c net.Conn) { t.streams.serveInbound(c) }
+
+// Traffic returns how many bytes this server has sent and received.
+func (t *Transport) Traffic() uint64 { return t.streams.traffic.Load() }
 
 // SetIsolated closes and blocks this server's raft connections, or allows them
 // again. Each call with true needs a call with false.

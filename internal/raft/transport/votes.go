@@ -43,6 +43,17 @@ func (t voteRetrier) RequestPreVote(
 	})
 }
 
+// TimeoutNow is retried too. A server starts an early election by sending it to itself, and an isolation has closed that
+// connection like all others. A duplicate costs at most an election.
+func (t voteRetrier) TimeoutNow(
+	to raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.TimeoutNowRequest,
+	resp *raft.TimeoutNowResponse,
+) error {
+	return t.retry(func() error { return t.raftNetwork.TimeoutNow(to, addr, req, resp) })
+}
+
 // retry calls send until it succeeds, all pooled connections are used up, or
 // the time limit has passed.
 func (t voteRetrier) retry(send func() error) (err error) {

@@ -1,0 +1,138 @@
+package contact
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// This file decides who is late. One late link does not tell which of its ends is at fault, so each verdict also needs
+// a majority whose links with each other are prompt. Trouble that hits all links alike leads to no verdict.
+
+const (
+	// historyRounds is for how many rounds a late ping counts.
+	historyRounds = 16
+
+	// These are numbers of late pings. A voter distrusts its leader from distrustFrom in half of historyRounds, and
+	// asks to replace it from replaceFrom, which a stall of four rounds does not reach. A follower that is late itself
+	// reports that from reportFrom, and is cut off from cutOffFrom.
+	distrustFrom = 2
+	reportFrom   = 3
+	replaceFrom  = 5
+	cutOffFrom   = 8
+
+	// probationRounds is for how long the leader must respond promptly to a follower that was cut off for being late.
+	probationRounds = 12
+	// busyRoundsMax bounds the delay that the load of two servers excuses.
+	busyRoundsMax = 4
+	// padEveryRounds is the interval between padded pings. A path that drops one blocks the connection, so the pings
+	// after it are late too.
+	padEveryRounds = 4
+)
+
+// padding makes a message larger than a jumbo frame.
+var padding = strings.Repeat("-", 9000)
+
+// isPrompt reports whether a response that took the given time was prompt: within half a round, plus what the load of
+// the two servers explains. A request would also have waited for the responder's disk. That counts as far as the disk
+// is much slower than this server's, and twice, because a pending write is half done on average.
+func (t *Tracker) isPrompt(p Pong, took time.Duration) bool {
+	diskWait := 2 * max(p.DiskWait-2*t.facts.SyncTime, 0)
+	return took+diskWait <= t.roundTime/2+min(t.facts.Busy+p.Busy, busyRoundsMax*t.roundTime)
+}
+
+// leaderLink returns the link with the latest leader, from its election on.
+func (t *Tracker) leaderLink() link { return t.links[t.leader].since(t.round - t.electedRound) }
+
+// hasDoubts reports whether this follower has a reason of its own to compare its leader with the other voters.
+func (t *Tracker) hasDoubts() bool {
+	return t.awaitsEntries || t.leaderLink().lateIn(historyRounds) > 0
+}
+
+// comparesLinks reports whether this server has doubts, or has been pinged by a server that has.
+func (t *Tracker) comparesLinks() bool {
+	for _, ping := range t.pings {
+		if ping.message.Doubts {
+			return true
+		}
+	}
+	return t.hasDoubts()
+}
+
+// padIfDue pads ping now and then, unless the cell is idle and nobody has doubts. A server that is cut off pads each
+// ping, so that a new connection does not look like a repair.
+func (t *Tracker) padIfDue(ping *Ping) {
+	compares := t.comparesLinks()
+	isDue := t.round-t.paddedRound >= padEveryRounds && (compares || t.logGrows)
+	if isDue || compares && (!t.compared || t.strikes >= strikesMax) {
+		ping.Padding = padding
+		t.paddedRound = t.round
+	}
+	t.compared = compares
+}
+
+// distrustsLeader reports whether the leader has been late, while this server forms a majority with prompter voters.
+func (t *Tracker) distrustsLeader() bool {
+	return t.leaderLink().lateIn(historyRounds/2) >= distrustFrom && t.formsMajority(t.isPrompterThanLeader)
+}
+
+func (t *Tracker) isPrompterThanLeader(id string) bool {
+	return id != t.leader && t.links[id].isPrompterThan(t.leaderLink())
+}
+
+// consents reports whether this server would help to replace the leader. Its own link with the leader may be good, if
+// those of too many other voters are not.
+func (t *Tracker) consents() bool {
+	return t.leader != t.self && (t.distrustsLeader() || t.round-t.quorumRound > recentRounds)
+}
+
+// findsLeaderLate reports whether this voter asks to replace its leader, by rule 3.
+func (t *Tracker) findsLeaderLate() bool {
+	if t.facts.Leader == "" || !slices.Contains(t.facts.Voters, t.self) {
+		return false
+	}
+	return t.distrustsLeader() && t.leaderLink().isOftenLate(replaceFrom) && t.formsMajority(func(id string) bool {
+		return t.isPrompterThanLeader(id) && t.pings[id].message.ConsentTerm == t.facts.Term
+	})
+}
+
+// leadsPromptly reports whether this server leads, and forms a majority with voters that have no doubts. A single voter
+// has nobody to vouch for it.
+func (t *Tracker) leadsPromptly() bool {
+	return t.facts.Leader == t.self && len(t.facts.Voters) > 1 && t.formsMajority(func(id string) bool {
+		ping := t.pings[id].message
+		return ping.Hears == t.self && !ping.Doubts
+	})
+}
+
+// judgeOwnLinks adds to status whether this follower is late itself, by rule 4.
+func (t *Tracker) judgeOwnLinks(status *Status) {
+	sincePrompt := t.round - t.promptRound
+	// The report counts only from the next round on. If it ends a partition, the latest pings are prompt by then.
+	if t.pongs[t.leader].message.LeadsPromptly {
+		t.promptRound = t.round
+	}
+	switch {
+	case sincePrompt <= strikesMax && t.isLateForMajority(cutOffFrom, 1):
+		t.onProbation = true
+	case sincePrompt > 2*historyRounds || t.links[t.leader].lateIn(probationRounds) == 0:
+		t.onProbation = false
+	}
+	if t.onProbation {
+		status.CutOff = true
+		status.HasMajority = false
+		if status.Loss == 0 {
+			status.Loss = LostPromptness
+		}
+	}
+	status.Slow = !status.CutOff && sincePrompt <= strikesMax && t.isLateForMajority(reportFrom, historyRounds/2)
+}
+
+// isLateForMajority reports whether the link with the leader is late, and so are so many others that the rest is no
+// majority. A link is late if it has had the given number of late pings, one of them within the given rounds.
+func (t *Tracker) isLateForMajority(pings, within int) bool {
+	isGood := func(id string) bool {
+		return t.links[id].lateIn(historyRounds) < pings || t.links[id].lateIn(within) == 0
+	}
+	return !isGood(t.leader) && !t.formsMajority(isGood)
+}
