@@ -160,7 +160,8 @@ type Tracker struct {
 	links     map[string]link
 
 	leader       string // the latest leader that Raft has known
-	electedRound int    // the round in which this server learned of its election
+	leaderTerm   uint64
+	electedRound int // the round in which this server learned of its election
 	// quorumRound and promptRound are the last rounds in which the leader was known to have a quorum, and a prompt one.
 	quorumRound, promptRound int
 	awaitsEntries            bool // the leader has further entries, and none arrived in the last round
@@ -226,7 +227,8 @@ func (t *Tracker) BeginRound(f Facts) Status {
 	hasStored := f.LastIndex != t.facts.LastIndex
 	t.logGrows = f.LastIndex > t.facts.LastIndex+1
 	t.advanceRound()
-	if f.Leader != "" && (f.Leader != t.leader || f.Term != t.facts.Term) {
+	if f.Leader != "" && (f.Leader != t.leader || f.Term != t.leaderTerm) {
+		t.leaderTerm = f.Term
 		t.leader = f.Leader
 		t.electedRound = t.round
 	}
