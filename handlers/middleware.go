@@ -189,9 +189,9 @@ func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 }
 
 func (a application) Query(v *handler.View, name string, payload []byte) ([]byte, error) {
-	return a.invoke(
-		Request{Kind: KindQuery, Method: name, Payload: payload, Fence: Fence(v.Fence()), view: &View{v}, method: a.methods[name]},
-	)
+	m := a.methods[name]
+	v.IsShared = m != nil && m.isShared && len(a.middleware) == 0
+	return a.invoke(Request{Kind: KindQuery, Method: name, Payload: payload, Fence: Fence(v.Fence()), view: &View{v}, method: m})
 }
 
 func (a application) Freeze(session string, fence handler.Fence) ([]byte, error) {

@@ -39,6 +39,8 @@ type method struct {
 	checkFields func(payload []byte) error
 	// hasEndHook is set for a stream whose StreamHooks.End is not nil.
 	hasEndHook bool
+	// isShared is set for a query of HandleSharedRead.
+	isShared bool
 }
 
 // Handler runs one call. Its writes through tx commit together with the reply,

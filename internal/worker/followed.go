@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"crypto/sha256"
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -31,6 +32,8 @@ type followedQueries struct {
 	// changed is closed at the session's next change. It is nil if no query has run since the last one, so a commit costs
 	// the same with any number of followers.
 	changed chan struct{}
+	// shares is dropped at each change. It has at most one element for each followed query.
+	shares map[shareKey]*share
 }
 
 // followingUser is a user, or an anonymous address, that follows queries of a session.
@@ -53,6 +56,7 @@ type followedQuery struct {
 	s     *session
 	att   *attachment
 	req   *wire.Follow
+	key shareKey
 	user  *followingUser
 	turns chan struct{} // see followedQueries.turns
 	// ctx ends with the subscription, and only while the session's mutex is held or the worker closes.
@@ -60,7 +64,11 @@ type followedQuery struct {
 	cancel context.CancelFunc
 	wake   chan struct{} // has capacity 1, and signals that mayRun may have changed
 
-	hash []byte // of the client's reply; only the query's goroutine uses it
+	// Only the query's goroutine uses these two.
+	hash []byte // of the client's reply
+	wasShared bool // the last reply could be shared, so the next is worth waiting for
+
+	sharedBytes int // see payForShare
 	// unackedBytes is the size of the reply that the client has yet to acknowledge, or 0. The session's mutex guards it.
 	unackedBytes int
 }
@@ -70,7 +78,12 @@ func (w *Worker) FollowedQueries() int { return int(w.followed.Load()) }
 
 // noteChange makes the session's followed queries run again. s.mu is held.
 func (s *session) noteChange() {
-	if all := s.followed; all != nil && all.changed != nil {
+	all := s.followed
+	if all == nil {
+		return
+	}
+	all.shares = nil
+	if all.changed != nil {
 		close(all.changed)
 		all.changed = nil
 	}
@@ -135,6 +148,7 @@ func (s *session) addFollowed(att *attachment, req *wire.Follow) *followedQuery 
 		s.followed.users[att.grant.Key()] = user
 	}
 	f := &followedQuery{s: s, att: att, req: req, user: user, turns: s.followed.turns, wake: make(chan struct{}, 1), hash: req.GetHash()}
+	f.key = shareKey{req.GetMethod(), sha256.Sum256(req.GetPayload()), att.permission}
 	f.ctx, f.cancel = context.WithCancel(s.w.ctx)
 	att.following.queries[req.GetId()] = f
 	user.count++
@@ -154,6 +168,8 @@ func (f *followedQuery) end() {
 	f.cancel()
 	f.acknowledge()
 	f.unblock()
+	f.payForShare(0)
+	delete(s.followed.shares, f.key)
 	delete(f.att.following.queries, f.req.GetId())
 	if f.user.count--; f.user.count == 0 {
 		delete(s.followed.users, f.att.grant.Key())

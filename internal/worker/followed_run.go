@@ -38,6 +38,13 @@ type followedStep struct {
 	pause   time.Duration   // the least time until the run, if that exceeds followedInterval
 }
 
+// followedResult is the result of an attempt to run a followed query.
+type followedResult struct {
+	reply *wire.FollowedReply // nil if the query has not run, or has no outcome
+	owner *wire.Owner // the incarnation whose state the run has read
+	next followedStep
+}
+
 // serve runs the query whenever that is due, until the subscription ends.
 func (f *followedQuery) serve() {
 	clock := f.s.w.cfg.Clock
@@ -110,20 +117,12 @@ func (f *followedQuery) takeTurn() (end func(), ok bool) {
 
 // runOnce runs the query, and sends its reply if the client has another. The boolean makes the lack of an app a reply.
 func (f *followedQuery) runOnce(reportsNoApp bool) followedStep {
-	endTurn, ok := f.takeTurn()
-	if !ok {
-		return followedStep{}
-	}
-	var reply *wire.FollowedReply
-	rd, next := f.bind()
-	if rd != nil {
-		reply = f.runHandler(rd)
-	}
-	endTurn()
+	result := f.obtainResult()
+	reply, next := result.reply, result.next
 	if reply.GetCode() == wire.Code_NO_APP && !reportsNoApp {
 		reply = nil
 	}
-	if reply != nil && f.isNew(reply) && !f.confirm(rd) {
+	if reply != nil && f.isNew(reply) && !f.confirm(result.owner) {
 		reply = nil
 	}
 
@@ -142,9 +141,17 @@ func (f *followedQuery) runOnce(reportsNoApp bool) followedStep {
 		f.send(reply)
 	}
 	f.unblock()
-	next.retries = reply == nil || reply.Code != wire.Code_OK && reply.Code != wire.Code_APPLICATION_ERROR
+	next.retries = !isSettled(reply)
 	return next
 }
+
+// isSettled reports whether a reply, which may be nil, stands until the session changes.
+func isSettled(reply *wire.FollowedReply) bool {
+	return reply != nil && (reply.Code == wire.Code_OK || reply.Code == wire.Code_APPLICATION_ERROR)
+}
+
+// runsFollowedQueries reports whether followed queries may read the activation now. s.mu is held.
+func (s *session) runsFollowedQueries() bool { return s.service() == serviceServing && !s.upgrade.isPending(s) }
 
 // isNew reports whether a reply must be sent.
 func (f *followedQuery) isNew(reply *wire.FollowedReply) bool {
@@ -162,7 +169,7 @@ func (f *followedQuery) bind() (*read, followedStep) {
 		return nil, followedStep{}
 	}
 	next := followedStep{changed: s.followed.nextChange()}
-	if s.service() != serviceServing || s.upgrade.isPending(s) {
+	if !s.runsFollowedQueries() {
 		return nil, next
 	}
 	r := &request{
@@ -223,11 +230,11 @@ func hashReply(reply *wire.FollowedReply) []byte {
 
 // confirm reports whether the version that a run has read was the session's latest when it was taken. The session was
 // served here and not frozen then, so that holds unless this incarnation had been fenced.
-func (f *followedQuery) confirm(rd *read) bool {
-	if _, ok := f.s.w.leaseLeft(rd.act.owner.GetIncarnation()); ok {
+func (f *followedQuery) confirm(owner *wire.Owner) bool {
+	if _, ok := f.s.w.leaseLeft(owner.GetIncarnation()); ok {
 		return true
 	}
-	_, ok := f.s.w.proposeMarker(f.ctx, rd.act.owner)
+	_, ok := f.s.w.proposeMarker(f.ctx, owner)
 	return ok
 }
 

@@ -25,6 +25,7 @@ var features = []feature{
 		"call.internal",
 	},
 	{"handle a query", "Mux.HandleRead handlers.HandleRead", "queries", "@query"},
+	{"give all followers [one reply](../guides/follow.md#share-a-reply-among-all-followers)", "handlers.HandleSharedRead", "query.shared", "query.shared"},
 	{
 		"read and change the state",
 		"Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet handlers.Key",
@@ -117,6 +118,7 @@ func goAPI() map[string]bool {
 	for name := range map[string]any{
 		"Handle": handlers.Handle[int, int], "HandleInternal": handlers.HandleInternal[int, int], "HandleRead": handlers.HandleRead[int, int],
 		"Key": handlers.Key[int], "List": handlers.List[int], "Map": handlers.Map[int], "Task": handlers.Task[int, int],
+		"HandleSharedRead": handlers.HandleSharedRead[int, int],
 		"HandleLiveState": handlers.HandleLiveState[int],
 		"HandleStream":    handlers.HandleStream[int, int, int], "FindStream": handlers.FindStream[int, int, int],
 		"OpenStreams": handlers.OpenStreams[int, int, int], "TaskStream": handlers.TaskStream[int, int, int],

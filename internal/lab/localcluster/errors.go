@@ -28,6 +28,7 @@ type ErrorLog struct {
 
 	mu      sync.Mutex
 	entries []errorEntry
+	typeWarnings sync.Map // the warnings about session types that were shown
 }
 
 type errorEntry struct {
@@ -81,7 +82,7 @@ func (l *ErrorLog) FollowNode(ctx context.Context, n *Node) error {
 				return nil
 			}
 		}
-		if text := applicationError(line); text != "" {
+		if text := applicationError(line); text != "" && !l.isRepeated(text) {
 			l.add(n.Name, text)
 			fmt.Fprintf(l.Output, "%s: %s\n", n.Name, text)
 		}
@@ -89,7 +90,16 @@ func (l *ErrorLog) FollowNode(ctx context.Context, n *Node) error {
 	}
 }
 
+// isRepeated reports whether text is a warning about a whole session type that it has seen before, as from another node.
+func (l *ErrorLog) isRepeated(text string) (seen bool) {
+	if subject := ofSessionType.FindString(text); subject != "" {
+		_, seen = l.typeWarnings.LoadOrStore(subject, nil)
+	}
+	return seen
+}
+
 var (
+	ofSessionType = regexp.MustCompile(`^[^=]* session_type=\S+`)
 	warning       = regexp.MustCompile(`^time=\S+ level=(?:WARN|ERROR) msg=("(?:[^"\\]|\\.)*")(.*)`)
 	nodeName      = regexp.MustCompile(`^ node=\S+`)
 	ofApplication = regexp.MustCompile(` (session|method|task)=|^"an app was refused`)

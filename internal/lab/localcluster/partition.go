@@ -57,6 +57,9 @@ func (f *Cluster) prepareWithProxies(workers int) (err error) {
 	return nil
 }
 
+// Proxies returns the proxies of a cluster from NewWithProxies.
+func (f *Cluster) Proxies() *mesh.Mesh { return f.proxies }
+
 // CutOff blocks all TCP and UDP traffic between n and the other nodes, in both directions, until Heal. No connection is
 // reset, the node's process runs on, and clients can still reach it. The cluster must be from NewWithProxies.
 func (f *Cluster) CutOff(n *Node) {

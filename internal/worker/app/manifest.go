@@ -55,6 +55,8 @@ type handlerSpec struct {
 	Internal bool `json:"internal"`
 	// Permission is "close" for a method whose callers need that permission.
 	Permission string `json:"permission"`
+	// Shared is set for a query that gets no caller, so that its followers can share a reply.
+	Shared bool `json:"shared"`
 	// Relay is set for a signal that has no handler, and that the node passes straight to the session's other clients.
 	Relay bool `json:"relay"`
 	// OnEnd is set for a stream that has a hook for the end of its client's messages.

@@ -72,6 +72,7 @@ type request struct {
 	Request     string `json:"request"`
 	Traceparent string `json:"traceparent,omitempty"`
 
+	Shared bool `json:"shared,omitempty"` // the request says nothing about its caller
 	Member  string   `json:"member,omitempty"`
 	Tab     string   `json:"tab,omitempty"`
 	Members []string `json:"members,omitempty"`
@@ -113,6 +114,16 @@ type request struct {
 	isViaNode bool
 	// isFromRoom is set for a call that was made by the app that hosts the session's room.
 	isFromRoom bool
+}
+
+// withoutCaller returns the message for a shared query. It lists what such a query may know, so that it gets no field
+// that is added later.
+func (r *request) withoutCaller() *request {
+	return &request{
+		Type: r.Type, Kind: r.Kind, Shared: true, Session: r.Session, Name: r.Name, Input: r.Input, NullInput: r.NullInput,
+		Epoch: r.Epoch, Version: r.Version, State: r.State, Members: r.Members, Tasks: r.Tasks,
+		Traceparent: r.Traceparent, Isolate: r.Isolate, Account: r.Account,
+	}
 }
 
 // endedTask is the outcome of a task: its result or its error. An app's failure hook gets it if the handler for that

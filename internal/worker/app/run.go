@@ -50,6 +50,7 @@ func (r *run) execute() ([]byte, error) {
 		}
 		req.Kind, req.Isolate = app.kind, losses >= isolateAfter
 		req.StateVersion = app.version
+		r.view.IsShared = app.kind == kindQuery && app.handler.Shared
 		m, err := r.send(app.conn)
 		switch {
 		case err == errInterrupted:
@@ -173,7 +174,11 @@ func (r *run) send(c *conn) (*message, error) {
 	}
 	r.req.Account = cmp.Or(turn.account(), c.turns.accountOf(r.req.memberIdentity))
 	silences := c.pulse.silences.Load()
-	x, err := c.begin(ctx, r.req)
+	req := r.req
+	if r.view.IsShared {
+		req = req.withoutCaller()
+	}
+	x, err := c.begin(ctx, req)
 	if x == nil {
 		turn.end()
 		return nil, err

@@ -17,6 +17,10 @@ type View struct {
 	label uint64
 	req   Request
 	reads readBudget
+
+	// IsShared is set by Application.Query if no code that has made the reply was told who calls. The worker may then
+	// give the reply to other callers with the same permission.
+	IsShared bool
 }
 
 // NewView returns the view on which a query runs. The parameter label is the number under which apps cache this version
@@ -28,6 +32,12 @@ func NewView(guard *Guard, state State, label uint64, r Request) View {
 // View returns a read-only view that shows the transaction's uncommitted changes too. It serves code that takes a View,
 // such as the handler of a query that a client has sent as a call.
 func (tx *Tx) View() *View { return &View{tx: tx, guard: tx.over.guard, req: tx.req} }
+
+// WithoutCaller returns a view of the same state that has nothing about the request's sender.
+func (v *View) WithoutCaller() *View {
+	r := Request{Fence: Fence{Session: v.Session(), Epoch: v.req.Fence.Epoch}, Caller: v.req.Caller}
+	return &View{tx: v.tx, guard: v.guard, state: v.state, label: v.label, req: r}
+}
 
 // MayCallInternal reports whether the caller may call internal methods.
 func (v *View) MayCallInternal() bool { return v.req.Permission == wire.Permission_PERMISSION_INTERNAL }

@@ -103,6 +103,7 @@ def test_table_of_features_has_the_api_and_nothing_else():
     functions = {
         "SessionType": baton.SessionType.__init__,
         "call": baton.SessionType.call,
+        "query": baton.SessionType.query,
         "send": baton.Tx.send,
         "set_alarm": baton.Tx.set_alarm,
     }

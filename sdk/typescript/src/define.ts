@@ -30,6 +30,14 @@ export interface CallOptions {
   permission?: 'close'
 }
 
+export interface QueryOptions extends CallOptions {
+  /**
+   * Declares that the reply is the same for all callers. After a change, the handler then runs once for all clients that
+   * follow it with the same input and permission. It gets no caller: `view.identity`, `claims` and `member` throw.
+   */
+  shared?: boolean
+}
+
 export interface TaskOptions<Result, Done = Tx<any>> {
   /**
    * Runs in a transaction when the task has ended, to apply the task's result or error to the session exactly once. If
@@ -85,11 +93,11 @@ export function call(...args: unknown[]): unknown {
 export function query<Input, Parsed, Reply, Context = View<any>>(
   schema: Schema<Input, Parsed>,
   handler: (view: Context, input: Parsed) => Reply,
-  options?: CallOptions,
+  options?: QueryOptions,
 ): Validated<Context, Input, Parsed, Reply>
 export function query<Input = void, Reply = void, Context = View<any>>(
   handler: (view: Context, input: Input) => Reply,
-  options?: CallOptions,
+  options?: QueryOptions,
 ): Handler<Context, Input, Reply>
 export function query(...args: unknown[]): unknown {
   return declareHandler(args)
@@ -99,7 +107,7 @@ function declareHandler(args: unknown[]): unknown {
   // Use isSchema rather than typeof to tell a schema from the handler, because some libraries' schemas are functions
   // too.
   const schema = isSchema(args[0]) ? args.shift() : undefined
-  const [handler, options] = args as [unknown, CallOptions?]
+  const [handler, options] = args as [unknown, QueryOptions?]
   if (typeof handler !== 'function' || typeof options === 'function') {
     throw new TypeError('expected a handler function, optionally after a Standard Schema')
   }
@@ -107,6 +115,7 @@ function declareHandler(args: unknown[]): unknown {
     schema,
     internal: options?.internal,
     permission: options?.permission,
+    shared: options?.shared,
   })
 }
 

@@ -89,11 +89,15 @@ export class Transaction implements TxMembers<object> {
   get session(): string {
     return this.#run.session
   }
+  get #caller(): RunMessage {
+    if (this.#run.shared) throw new TypeError('a shared query has no caller: remove its option shared')
+    return this.#run
+  }
   get identity(): string {
-    return this.#run.identity ?? ''
+    return this.#caller.identity ?? ''
   }
   get claims(): Claims {
-    return parseExactly(this.#run.claims ?? '{}')
+    return parseExactly(this.#caller.claims ?? '{}')
   }
   get signal(): AbortSignal {
     return this.#cancellation.signal
@@ -113,7 +117,7 @@ export class Transaction implements TxMembers<object> {
   }
 
   get member(): Caller | undefined {
-    const { kind, member, tab = '' } = this.#run
+    const { kind, member, tab = '' } = this.#caller
     return member && kindsWithCaller.has(kind) ? { ...memberOf(member), tab } : undefined
   }
 

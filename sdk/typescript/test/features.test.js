@@ -15,6 +15,7 @@ const prefixes = {
   Live: 'live.',
   TaskMembers: 'task.',
   CallOptions: 'call.',
+  QueryOptions: 'query.',
   SendOptions: 'send.',
   AlarmOptions: 'setAlarm.',
 }

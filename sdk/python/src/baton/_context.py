@@ -132,19 +132,25 @@ class View(Reader, Generic[S]):
         return self._state
 
     @property
+    def _caller(self) -> Message:
+        if self._message.get("shared"):
+            raise TypeError("a shared query has no caller: remove its option shared")
+        return self._message
+
+    @property
     def identity(self) -> str:
         """The caller's identity, or the empty string."""
-        return str(self._message.get("identity", ""))
+        return str(self._caller.get("identity", ""))
 
     @property
     def claims(self) -> Mapping[str, Any]:
         """The verified claims of the token with which `member` is connected, such as roles. Without a member it is empty."""
-        return claims_of(self._message)
+        return claims_of(self._caller)
 
     @property
     def member(self) -> Caller | None:
         """Who has made the call or query, or uses the stream. It is None for a back end, a message, an alarm, a task and other hooks."""
-        id = self._message.get("member")
+        id = self._caller.get("member")
         return (
             Caller(id, identity_of(id), self._message.get("tab", ""))
             if id and self._message["kind"] in REQUEST_KINDS
