@@ -302,28 +302,6 @@ func FuzzReadSnapshot(f *testing.F) {
 	})
 }
 
-func BenchmarkWriteSnapshot(b *testing.B) {
-	f := populated(b, 10_000, 200)
-	b.SetBytes(int64(len(snapshotFile(b, f))))
-	b.ReportAllocs()
-	b.ResetTimer()
-	for range b.N {
-		snapshotFile(b, f)
-	}
-}
-
-func BenchmarkReadSnapshot(b *testing.B) {
-	file := snapshotFile(b, populated(b, 10_000, 200))
-	b.SetBytes(int64(len(file)))
-	b.ReportAllocs()
-	b.ResetTimer()
-	for range b.N {
-		if _, err := readSnapshot(bytes.NewReader(file)); err != nil {
-			b.Fatal(err)
-		}
-	}
-}
-
 // TestUnacknowledgedAnswers snapshots a state with many results of keyspace writes.
 // They stay until their gateway acknowledges them, or forever if it has died. If the
 // snapshot of such a state were unreadable, no node could restart.

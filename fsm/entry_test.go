@@ -274,18 +274,3 @@ func FuzzDecodeEntry(f *testing.F) {
 		}
 	})
 }
-
-func BenchmarkDecodeEntry(b *testing.B) {
-	var cmds []*wire.Command
-	for i := range 64 {
-		cmds = append(cmds, writeCommand(i, 1, make([]byte, 64)))
-	}
-	data := encode(b, cmds...)
-	b.SetBytes(int64(len(data)))
-	b.ReportAllocs()
-	for range b.N {
-		if _, err := DecodeEntry(data); err != nil {
-			b.Fatal(err)
-		}
-	}
-}

@@ -178,22 +178,3 @@ func TestConcurrentReaders(t *testing.T) {
 	close(stop)
 	wg.Wait()
 }
-
-// BenchmarkApply is one entry of 64 writes, decoding included.
-func BenchmarkApply(b *testing.B) {
-	const n = 64
-	f := populated(b, n, 64)
-	value := make([]byte, 64)
-	b.ReportAllocs()
-	b.ResetTimer()
-	for i := range b.N {
-		b.StopTimer()
-		var cmds []*wire.Command
-		for j := range n {
-			cmds = append(cmds, writeCommand(j, uint64(i)+2, value))
-		}
-		l := &raft.Log{Index: uint64(1000 + i), Data: encodeFor(b, f, uint64(1000+i), cmds...)}
-		b.StartTimer()
-		f.Apply(l)
-	}
-}

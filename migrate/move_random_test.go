@@ -169,15 +169,3 @@ func (r *randomRun) check() {
 		r.t.Fatal("it acts after its end")
 	}
 }
-
-func BenchmarkBegin(b *testing.B) {
-	plan := testPlan()
-	for b.Loop() {
-		h := NewMove(testParams(), 0)
-		h.Step(0, Input{Kind: InStart})
-		h.Step(0, Input{Kind: InChecked, Plan: plan})
-		if len(h.Step(0, Input{Kind: InConfirmed, TimeUS: 1})) != 1 {
-			b.Fatal("no begin")
-		}
-	}
-}

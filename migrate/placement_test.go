@@ -171,16 +171,6 @@ func TestBoundIsExact(t *testing.T) {
 	}
 }
 
-func BenchmarkPlace(b *testing.B) {
-	ws := make([]Candidate, 100)
-	for i := range ws {
-		ws[i] = Candidate{ID: fmt.Sprint("w", i), Eligible: true, Load: i}
-	}
-	for b.Loop() {
-		Place("some-session", ws, PlacementFactor)
-	}
-}
-
 func TestSuccessorIsInAnotherZone(t *testing.T) {
 	workers := []Candidate{{ID: "a1", Zone: "a"}, {ID: "a2", Zone: "a", Eligible: true}, {ID: "b1", Zone: "b", Eligible: true}}
 	for _, want := range []string{"b1", "a2"} {

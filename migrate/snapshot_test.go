@@ -288,19 +288,3 @@ func FuzzUnsealPlaintext(f *testing.F) {
 		}
 	})
 }
-
-func BenchmarkSealUnseal(b *testing.B) {
-	for _, size := range []int{0, 64 << 10, 1 << 20} {
-		b.Run(map[int]string{0: "empty", 64 << 10: "64KiB", 1 << 20: "1MiB"}[size], func(b *testing.B) {
-			bind, cs := testState()
-			cs.Live = make([]byte, size)
-			b.SetBytes(int64(size))
-			for b.Loop() {
-				sealed, _ := mustSeal(b, bind, cs)
-				if _, _, err := Unseal(testKey, bind, sealed); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
-	}
-}

@@ -158,13 +158,3 @@ func TestTokenStates(t *testing.T) {
 		t.Error("without a migration it is more than generated")
 	}
 }
-
-func BenchmarkTokenMintAndCheck(b *testing.B) {
-	for b.Loop() {
-		tok := mustMint(b)
-		m := testMigration(tok)
-		if err := CheckToken(tok, BindingOf(testCluster, m), m, 1); err != nil {
-			b.Fatal(err)
-		}
-	}
-}

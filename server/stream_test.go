@@ -165,20 +165,3 @@ func (c *distantConn) Close() error {
 	close(c.closed)
 	return c.PacketConn.Close()
 }
-
-// BenchmarkDistantStream reports how many small messages one stream carries in each direction, over a link with a round
-// trip of 100 ms.
-func BenchmarkDistantStream(b *testing.B) {
-	c := startCluster(b, testcluster.Options{Mux: echoMux})
-	cfg := baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Network: distantNetwork{roundTrip: 100 * time.Millisecond}}
-	client, err := baton.Dial(b.Context(), cfg)
-	rig.Must(b, err)
-	defer client.Close()
-	s, err := client.Open(b.Context(), baton.OpenOptions{})
-	rig.Must(b, err)
-	stream, err := echoStream.Open(b.Context(), s, struct{}{})
-	rig.Must(b, err)
-	b.ResetTimer()
-	echoNumbers(b, stream, 0, b.N)
-	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "echoes/s")
-}

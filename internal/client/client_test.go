@@ -469,22 +469,3 @@ func TestDialRefusals(t *testing.T) {
 		t.Errorf("%v is not context.DeadlineExceeded", err)
 	}
 }
-
-func BenchmarkCall(b *testing.B) {
-	for _, callers := range []int{1, 16, 128} {
-		b.Run(fmt.Sprint(callers), func(b *testing.B) {
-			cl := newFakeCluster(b, 1, nil)
-			s := openFake(b, dialFake(b, func(c *ClientConfig) { c.Network = nil }, cl.nodes[0]), "")
-			b.ReportAllocs()
-			b.SetParallelism(callers)
-			b.RunParallel(func(pb *testing.PB) {
-				for pb.Next() {
-					if _, err := s.Query(context.Background(), "r", nil); err != nil {
-						b.Error(err)
-						return
-					}
-				}
-			})
-		})
-	}
-}

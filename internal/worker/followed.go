@@ -56,7 +56,7 @@ type followedQuery struct {
 	s     *session
 	att   *attachment
 	req   *wire.Follow
-	key shareKey
+	key   shareKey
 	user  *followingUser
 	turns chan struct{} // see followedQueries.turns
 	// ctx ends with the subscription, and only while the session's mutex is held or the worker closes.
@@ -65,8 +65,8 @@ type followedQuery struct {
 	wake   chan struct{} // has capacity 1, and signals that mayRun may have changed
 
 	// Only the query's goroutine uses these two.
-	hash []byte // of the client's reply
-	wasShared bool // the last reply could be shared, so the next is worth waiting for
+	hash      []byte // of the client's reply
+	wasShared bool   // the last reply could be shared, so the next is worth waiting for
 
 	sharedBytes int // see payForShare
 	// unackedBytes is the size of the reply that the client has yet to acknowledge, or 0. The session's mutex guards it.

@@ -41,8 +41,8 @@ type followedStep struct {
 // followedResult is the result of an attempt to run a followed query.
 type followedResult struct {
 	reply *wire.FollowedReply // nil if the query has not run, or has no outcome
-	owner *wire.Owner // the incarnation whose state the run has read
-	next followedStep
+	owner *wire.Owner         // the incarnation whose state the run has read
+	next  followedStep
 }
 
 // serve runs the query whenever that is due, until the subscription ends.
@@ -151,7 +151,9 @@ func isSettled(reply *wire.FollowedReply) bool {
 }
 
 // runsFollowedQueries reports whether followed queries may read the activation now. s.mu is held.
-func (s *session) runsFollowedQueries() bool { return s.service() == serviceServing && !s.upgrade.isPending(s) }
+func (s *session) runsFollowedQueries() bool {
+	return s.service() == serviceServing && !s.upgrade.isPending(s)
+}
 
 // isNew reports whether a reply must be sent.
 func (f *followedQuery) isNew(reply *wire.FollowedReply) bool {

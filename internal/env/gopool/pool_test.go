@@ -104,27 +104,6 @@ func TestEndOfAGoroutine(t *testing.T) {
 	}
 }
 
-// BenchmarkGo: functions that need some stack, on kept goroutines and on new ones.
-func BenchmarkGo(b *testing.B) {
-	var done sync.WaitGroup
-	f := func() {
-		deep(8 << 10)
-		done.Done()
-	}
-	run := func(b *testing.B, start func(func())) {
-		b.ReportAllocs()
-		for b.Loop() {
-			done.Add(1)
-			start(f)
-			done.Wait()
-		}
-	}
-	p := new(Pool)
-	defer p.Wait()
-	b.Run("kept", func(b *testing.B) { run(b, func(f func()) { p.Go(f) }) })
-	b.Run("new", func(b *testing.B) { run(b, func(f func()) { go f() }) })
-}
-
 // deep uses as many bytes of stack.
 //
 //go:noinline

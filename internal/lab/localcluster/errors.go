@@ -26,8 +26,8 @@ const (
 type ErrorLog struct {
 	Output io.Writer
 
-	mu      sync.Mutex
-	entries []errorEntry
+	mu           sync.Mutex
+	entries      []errorEntry
 	typeWarnings sync.Map // the warnings about session types that were shown
 }
 

@@ -72,7 +72,7 @@ type request struct {
 	Request     string `json:"request"`
 	Traceparent string `json:"traceparent,omitempty"`
 
-	Shared bool `json:"shared,omitempty"` // the request says nothing about its caller
+	Shared  bool     `json:"shared,omitempty"` // the request says nothing about its caller
 	Member  string   `json:"member,omitempty"`
 	Tab     string   `json:"tab,omitempty"`
 	Members []string `json:"members,omitempty"`

@@ -9,7 +9,11 @@ import { checkName } from './protocol.js'
 export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: string, version: string): string {
   const describe = <T>(map: ReadonlyMap<string, T>, describeValue: (value: T, name: string) => object) =>
     Object.fromEntries([...map].map(([name, value]) => [name, describeValue(value, name)]))
-  const access = ({ internal, permission, shared }: QueryOptions) => ({ ...(internal && { internal: true }), permission, shared })
+  const access = ({ internal, permission, shared }: QueryOptions) => ({
+    ...(internal && { internal: true }),
+    permission,
+    shared,
+  })
   return JSON.stringify({
     type: 'hello',
     name: appName,

@@ -22,6 +22,7 @@ type benchmark struct {
 	name  string
 	setUp setUp
 	long  bool // a turn takes a second or more, whatever -duration says
+	once  bool // it has one turn, because it only counts
 }
 
 // benchmarks run in this order. Those that disturb the nodes come last.
@@ -37,7 +38,6 @@ var benchmarks = []benchmark{
 	{name: "echo", setUp: callFromAll(nodes.Echo)},
 	{name: "incr", setUp: callFromAll(increment)},
 	{name: "http", setUp: (*side).callOverHTTP},
-	{name: "create", setUp: (*side).createOverHTTP},
 	{name: "move", setUp: withoutSetUp((*side).move)},
 	{name: "drain", setUp: withoutSetUp((*side).drain), long: true},
 	{name: "failover", setUp: withoutSetUp((*side).failOver), long: true},
@@ -133,15 +133,4 @@ func (s *side) callOverHTTP(ctx context.Context) (turn, error) {
 	callers := counter.NewCallers(s.app.Endpoints(sessions.Nodes), keys)
 	s.cleanups = append(s.cleanups, callers.Close)
 	return s.measureLoad(callers.Load(0), append(s.cluster.Meters(), s.app.ProcessorMeter())), nil
-}
-
-// createOverHTTP creates sessions of the TypeScript app, and calls each once, as a back end does with the option open.
-func (s *side) createOverHTTP(ctx context.Context) (turn, error) {
-	sessions, err := s.openForBenchmark(ctx, nodes.Placement{Sessions: 3, Conns: 3, Roles: nodes.Everywhere, Type: counter.Type})
-	if err != nil {
-		return nil, err
-	}
-	callers := counter.NewCallers(s.app.Endpoints(sessions.Nodes), make([]string, *clients))
-	s.cleanups = append(s.cleanups, callers.Close)
-	return s.measureLoad(callers.CreationLoad(), append(s.cluster.Meters(), s.app.ProcessorMeter())), nil
 }

@@ -16,15 +16,16 @@ import (
 
 // build holds the programs of one revision.
 type build struct {
-	name        string // new or old
-	revision    string // a commit, or the path of a program; empty: the working tree
-	prebuilt    bool   // revision is a path
-	description string
-	root        string // the repository
-	dir         string // a temporary directory for all files
-	source      string // the revision's files
-	program     string // baton
-	script      string // the counter's app, or empty if it is not needed or Node.js is missing
+	name                    string // new or old
+	revision                string // a commit, or the path of a program; empty: the working tree
+	prebuilt                bool   // revision is a path
+	description             string
+	root                    string // the repository
+	dir                     string // a temporary directory for all files
+	source                  string // the revision's files
+	program                 string // baton
+	script                  string // the counter's app, or empty if it is not needed or Node.js is missing
+	siteScript, pagesScript string // app.ts and pages.ts, if a shape is selected
 }
 
 // prepare builds the revision in dir, unless it is a program already.
@@ -41,6 +42,9 @@ func (b *build) prepare(ctx context.Context, dir string) (err error) {
 	} else {
 		err = b.compile(ctx)
 	}
+	if err == nil && len(chosen(shapes)) > 0 {
+		err = errors.Join(b.bundle(ctx, "app", &b.siteScript), b.bundle(ctx, "pages", &b.pagesScript))
+	}
 	if err != nil || !slices.Contains(*selected, "http") {
 		return err
 	}
@@ -48,6 +52,16 @@ func (b *build) prepare(ctx context.Context, dir string) (err error) {
 	if errors.Is(err, counter.ErrNoSDK) {
 		return nil
 	}
+	return err
+}
+
+// bundle builds a TypeScript file of this folder with the revision's SDK, and stores the path of the result in script.
+func (b *build) bundle(ctx context.Context, name string, script *string) (err error) {
+	dir := filepath.Join(b.dir, name)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	*script, err = counter.BundleFile(ctx, "test/bench/against/"+name+".ts", b.root, b.source, dir)
 	return err
 }
 

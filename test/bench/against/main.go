@@ -21,15 +21,18 @@ import (
 )
 
 var (
-	oldRevision  = flag.String("old", "HEAD", "the commit to compare with, or the path of a program")
-	newRevision  = flag.String("new", "", "the commit to measure, or the path of a program (default: the working tree)")
-	selected     = harness.ListFlag("ops", listBenchmarks(), defaultBenchmarks, "the benchmarks")
-	clients      = flag.Int("clients", 64, "clients under load, each with a session and one request in flight")
-	conns        = flag.Int("conns", 9, "connections that the sessions share")
-	valueBytes   = flag.Int("value-bytes", 128, "size of values")
-	rate         = flag.Int("rate", 1000, "writes a second of all clients together in the benchmark paced")
-	longTurns    = flag.Int("long-turns", 5, "replaces -turns in the benchmarks whose turns take a second or more")
-	sessionCount = flag.Int("sessions", 500, "sessions of the node that is drained or killed")
+	oldRevision   = flag.String("old", "HEAD", "the commit to compare with, or the path of a program")
+	newRevision   = flag.String("new", "", "the commit to measure, or the path of a program (default: the working tree)")
+	selected      = harness.ListFlag("ops", listBenchmarks(), defaultBenchmarks, "the benchmarks")
+	clients       = flag.Int("clients", 64, "clients under load, each with a session and one request in flight")
+	conns         = flag.Int("conns", 9, "connections that the sessions share")
+	valueBytes    = flag.Int("value-bytes", 128, "size of values")
+	rate          = flag.Int("rate", 1000, "writes a second of all clients together in the benchmark paced")
+	longTurns     = flag.Int("long-turns", 5, "replaces -turns in the benchmarks whose turns take a second or more")
+	sessionCount  = flag.Int("sessions", 500, "sessions of the node that is drained or killed")
+	pageCount     = flag.Int("pages", 3000, "idle pages in the benchmark pages")
+	followerCount = flag.Int("followers", 1000, "pages in the benchmark followers")
+	replyCount    = flag.Int("replies", 96_000, "calls in the benchmark replies")
 )
 
 func main() {
@@ -37,8 +40,8 @@ func main() {
 }
 
 func compareCommits(ctx context.Context, r *harness.Run) error {
-	if *clients < 1 || *conns < 1 || *sessionCount < 1 || *rate < 1 || *longTurns < 1 || *valueBytes < 0 {
-		return errors.New("-clients, -conns, -sessions, -rate and -long-turns must be positive, and -value-bytes must not be negative")
+	if min(*clients, *conns, *sessionCount, *rate, *longTurns, *pageCount, *followerCount, *replyCount) < 1 || *valueBytes < 0 {
+		return errors.New("-rate and all counts must be positive, and -value-bytes must not be negative")
 	}
 	dir, err := os.MkdirTemp("", "baton-against-")
 	if err != nil {
@@ -59,9 +62,6 @@ func compareCommits(ctx context.Context, r *harness.Run) error {
 			return err
 		}
 	}
-	if slices.Equal(*selected, []string{"apply"}) {
-		return nil
-	}
 	return compareNodes(ctx, r, builds[0], builds[1])
 }
 
@@ -70,15 +70,23 @@ func compareCommits(ctx context.Context, r *harness.Run) error {
 func compareNodes(ctx context.Context, r *harness.Run, newBuild, oldBuild *build) error {
 	sides := []*side{{name: "new", build: newBuild}, {name: "old", build: oldBuild}, {name: "control", build: oldBuild}}
 	for _, s := range sides {
+		s.options = r.Options
+	}
+	for _, b := range chosen(shapes) {
+		if err := b.compare(ctx, r, sides); err != nil {
+			return err
+		}
+	}
+	if len(chosen(benchmarks)) == 0 {
+		return nil
+	}
+	for _, s := range sides {
 		defer s.close()
-		if err := s.start(ctx, r.Options); err != nil {
+		if err := s.start(ctx); err != nil {
 			return fmt.Errorf("starting %s: %w", s.name, err)
 		}
 	}
-	for _, b := range benchmarks {
-		if !slices.Contains(*selected, b.name) {
-			continue
-		}
+	for _, b := range chosen(benchmarks) {
 		if b.name == "http" && sides[0].app == nil {
 			r.Note("SKIPPED http: %v", counter.ErrNoSDK)
 			continue
@@ -107,17 +115,25 @@ func (b benchmark) compare(ctx context.Context, r *harness.Run, sides []*side) e
 	if err := group.Wait(); err != nil {
 		return err
 	}
+	if b.once {
+		return r.CompareOnce(ctx, b.name, compared...)
+	}
 	if b.long {
 		return r.CompareTurns(ctx, b.name, *longTurns, compared...)
 	}
 	return r.Compare(ctx, b.name, compared...)
 }
 
+// chosen returns the benchmarks of a list that -ops names.
+func chosen(list []benchmark) []benchmark {
+	return slices.DeleteFunc(slices.Clone(list), func(b benchmark) bool { return !slices.Contains(*selected, b.name) })
+}
+
 var defaultBenchmarks = strings.Fields("apply idle idleclients put paced put1 http move drain failover")
 
 func listBenchmarks() []string {
 	names := []string{"apply"}
-	for _, b := range benchmarks {
+	for _, b := range slices.Concat(shapes, benchmarks) {
 		names = append(names, b.name)
 	}
 	return names

@@ -22,8 +22,7 @@ type side struct {
 }
 
 // start runs the nodes and the app. Call close also after an error.
-func (s *side) start(ctx context.Context, options harness.Options) (err error) {
-	s.options = options
+func (s *side) start(ctx context.Context) (err error) {
 	s.cluster, err = nodes.Start(ctx, s.build.program, filepath.Join(s.build.dir, "nodes-"+s.name), "lan")
 	if err == nil && s.build.script != "" {
 		s.app, err = counter.StartApp(ctx, s.cluster.Cluster, s.build.script)

@@ -47,6 +47,7 @@ func BundleFile(ctx context.Context, file, root, source, dir string) (script str
 		"--format=esm",
 		"--external:ws",
 		"--alias:baton-sdk="+filepath.Join(source, "sdk/typescript/src/index.ts"),
+		"--alias:baton-sdk/client="+filepath.Join(source, "sdk/typescript/src/client.ts"),
 		"--outfile="+script,
 	)
 	out, err := bundle.CombinedOutput()

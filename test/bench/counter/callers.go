@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -22,6 +23,9 @@ const (
 	attemptTimeout = 2 * time.Second
 	retryDelay     = 10 * time.Millisecond
 )
+
+// ErrRefused matches the error for a response whose status is no success.
+var ErrRefused = errors.New("refused")
 
 // Endpoint is the address of the counter's method at one node.
 type Endpoint struct {
@@ -72,7 +76,7 @@ func send(ctx context.Context, client *http.Client, method, url string, header h
 	defer resp.Body.Close()
 	reply, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode/100 != 2 {
-		err = fmt.Errorf("%s: %s: %s", url, resp.Status, reply)
+		err = fmt.Errorf("%s: %w: %s: %s", url, ErrRefused, resp.Status, reply)
 	}
 	return reply, resp.Header, err
 }
@@ -107,14 +111,6 @@ func NewCallers(endpoints []Endpoint, keys []string) *Callers {
 // Load returns the callers as a load with a rate, which may be 0. It fails if a call is lost or doubled.
 func (c *Callers) Load(rate int) harness.Load {
 	return harness.Load{Clients: len(c.counters), Rate: rate, Do: c.call}
-}
-
-// CreationLoad returns a load whose every operation is the first call of a new counter, which opens that counter.
-func (c *Callers) CreationLoad() harness.Load {
-	return harness.Load{Clients: len(c.counters), Do: func(ctx context.Context, i int) error {
-		c.counters[i] = counter{key: rand.Text(), node: i % len(c.endpoints)}
-		return c.call(ctx, i)
-	}}
 }
 
 // CallEach calls each counter once, which reveals a loss of its earlier calls.

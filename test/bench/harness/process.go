@@ -24,12 +24,17 @@ func ProcessorTime(pid int) (time.Duration, error) {
 }
 
 // ResidentMemory returns the memory of a process in kB. It needs Linux.
-func ResidentMemory(pid int) (kB int, err error) {
+func ResidentMemory(pid int) (kB int, err error) { return readMemory(pid, "VmRSS:") }
+
+// PeakMemory returns the highest ResidentMemory that a process has had.
+func PeakMemory(pid int) (kB int, err error) { return readMemory(pid, "VmHWM:") }
+
+func readMemory(pid int, field string) (kB int, err error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
-	_, rest, _ := bytes.Cut(status, []byte("VmRSS:"))
+	_, rest, _ := bytes.Cut(status, []byte(field))
 	_, err = fmt.Sscan(string(rest), &kB)
 	return kB, err
 }

@@ -128,10 +128,3 @@ func TestWide(t *testing.T) {
 		t.Errorf("%+v", rep)
 	}
 }
-
-func BenchmarkWide(b *testing.B) {
-	for b.Loop() {
-		Run[uint32](wide(20), Limits{})
-	}
-	b.ReportMetric(float64(b.N)*(1<<20)/b.Elapsed().Seconds(), "states/s")
-}

@@ -129,8 +129,18 @@ class SessionType(Generic[S]):
         self, function: Callable[Concatenate[View[S], P], Async[R]], /
     ) -> Callable[Concatenate[View[S], P], Async[R]]: ...
     @overload
-    def query(self, /, *, name: str | None = None, internal: bool = False, shared: bool = False) -> Decorator[View[S]]: ...
-    def query(self, function: Function | None = None, /, *, name: str | None = None, internal: bool = False, shared: bool = False) -> Any:
+    def query(
+        self, /, *, name: str | None = None, internal: bool = False, shared: bool = False
+    ) -> Decorator[View[S]]: ...
+    def query(
+        self,
+        function: Function | None = None,
+        /,
+        *,
+        name: str | None = None,
+        internal: bool = False,
+        shared: bool = False,
+    ) -> Any:
         """Declares a handler that only reads.
 
         The reply of one that is `shared` is the same for all callers. After a change, it runs once for all clients that follow it
