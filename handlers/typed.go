@@ -57,7 +57,7 @@ type Source interface {
 	reader() handler.Reader
 }
 
-// Reader reads one version of a session: it is a [*Tx] or a [*View].
+// Reader reads one version of a session: it is a [*Tx], a [*View] or a [SharedView].
 type Reader interface {
 	Source
 	Get(key string) ([]byte, bool)

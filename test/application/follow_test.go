@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -138,6 +139,62 @@ func TestExpulsionEndsFollowedQueries(t *testing.T) {
 		a.do(table, func(tx *handlers.Tx) error { return errors.Join(tx.Put("bob", []byte("banned")), tx.Expel("bob")) })
 		look.want(baton.CodePermissionDenied, "end")
 		held.want(baton.CodePermissionDenied, "end")
+	})
+}
+
+// registerPile is registerTable with the shared query "pile", which tries to add its caller to the key of that name.
+func registerPile(mux *handlers.Mux, runs *atomic.Int64) {
+	registerTable(mux)
+	handlers.HandleSharedRead(mux, baton.Method[none, string]("pile"), func(v handlers.SharedView, _ none) (string, error) {
+		runs.Add(1)
+		pile, _ := v.Get("pile")
+		whole := v.(*handlers.View)
+		if _, ok := whole.Member(); ok {
+			return "a member", nil
+		}
+		return string(pile) + whole.Identity().Name + whole.Fence().Client, nil
+	})
+}
+
+func TestSharedQueryRunsOnceForThoseWithAccess(t *testing.T) {
+	var runs atomic.Int64
+	run(t, func(mux *handlers.Mux) { registerPile(mux, &runs) }, func(t *testing.T, a *app) {
+		table := a.open("table:1")
+		bob, cy := a.follow(a.sitDown("bob", false), "pile"), a.follow(a.sitDown("cy", false), "pile")
+		bob.want("")
+		a.Move("table:1")
+		cy.want("")
+		runs.Store(0)
+		a.deal(table, "pile", "ace")
+		bob.want("ace")
+		cy.want("ace")
+		if n := runs.Load(); n != 1 {
+			t.Errorf("the query has run %d times", n)
+		}
+		a.do(table, func(tx *handlers.Tx) error {
+			return errors.Join(tx.Put("pile", []byte("king")), tx.Put("bob", []byte("banned")), tx.Expel("bob"))
+		})
+		bob.want(baton.CodePermissionDenied, "end")
+		cy.want("king")
+	})
+}
+
+func TestMiddlewareSeesEachFollowerOfASharedQuery(t *testing.T) {
+	run(t, func(mux *handlers.Mux) {
+		registerPile(mux, new(atomic.Int64))
+		mux.Use(func(next handlers.Invoker) handlers.Invoker {
+			return func(r handlers.Request) ([]byte, error) {
+				if r.Kind == handlers.KindQuery && r.Fence.Identity == "cy" {
+					return nil, baton.AppError("not_you", "")
+				}
+				return next(r)
+			}
+		})
+	}, func(t *testing.T, a *app) {
+		a.deal(a.open("table:1"), "pile", "ace")
+		bob, cy := a.sitDown("bob", false), a.sitDown("cy", false)
+		a.follow(bob, "pile").want("ace")
+		a.follow(cy, "pile").want(baton.CodeApplicationError)
 	})
 }
 

@@ -104,3 +104,21 @@ func TestApplicationError(t *testing.T) {
 		}
 	}
 }
+
+func TestWarningAboutATypeIsShownOnce(t *testing.T) {
+	var l ErrorLog
+	for _, c := range []struct {
+		text string
+		repeated bool
+	}{
+		{"large: session_type=cart session=cart:1", false},
+		{"large: session_type=cart session=cart:2", true},
+		{"large: session_type=room session=room:1", false},
+		{"failed: session=cart:1", false},
+		{"failed: session=cart:1", false},
+	} {
+		if got := l.isRepeated(c.text); got != c.repeated {
+			t.Errorf("%q counts as repeated: %t", c.text, got)
+		}
+	}
+}

@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass, field
 
+import pytest
+
 import baton
 from baton.testing import TestSession
 
@@ -46,3 +48,24 @@ async def test_missing_query_stays_followed():
     ada = await TestSession(table).join("ada")
     missing = await ada.follow("missing")
     assert (missing.error.code, missing.ended) == ("unknown_method", False)
+
+
+runs: list[int] = []
+
+
+@table.query(shared=True)
+async def count(view) -> int:
+    for name in ["identity", "claims", "member"]:
+        with pytest.raises(TypeError, match="has no caller"):
+            getattr(view, name)
+    runs.append(len(view.state.hands))
+    return runs[-1]
+
+
+async def test_followers_share_a_run_without_a_caller():
+    session = TestSession(table)
+    tabs = [await session.join(user) for user in ["ada", "bob", "cy"]]
+    followers = [await tab.follow(count) for tab in tabs]
+    await tabs[0].call(take, "ace")
+    assert [follower.replies for follower in followers] == [[0, 1]] * 3
+    assert runs.count(1) == 1

@@ -60,6 +60,8 @@ export function inputOf(work: Pick<Work, 'input' | 'null_input'>): unknown {
 
 export interface RunMessage extends Work {
   type: 'run'
+  /** Set for a shared query, which gets nothing about its caller. */
+  shared?: boolean
   /**
    * The total size of the session's lists and maps. It is sent only if the session type declares `memory`, to estimate
    * that object's size.

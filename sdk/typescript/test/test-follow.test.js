@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AppError, defineSession } from 'baton-sdk'
+import { AppError, defineSession, query } from 'baton-sdk'
 import { testCluster, testSession } from 'baton-sdk/testing'
 
 const definition = {
@@ -69,4 +69,28 @@ test('a followed query recovers when a deploy brings it back', async () => {
   await cluster.deploy({ table })
   await cluster.advance(2000)
   assert.deepEqual([look.replies, look.error], [[null, null], undefined])
+})
+
+test('followers share a run if their input and permission are equal, until a deploy makes the query personal', async () => {
+  let runs = 0
+  function handOf(view, user) {
+    runs++
+    for (const name of ['identity', 'claims', 'member']) assert.throws(() => view[name], /has no caller/)
+    return view.state.hands[user]
+  }
+  const withQuery = look =>
+    defineSession({ ...definition, authorize: ({ user }) => (user === 'eve' ? 'call' : 'close'), queries: { look } })
+  const cluster = testCluster({ table: withQuery(query(handOf, { shared: true, permission: 'close' })) })
+  const session = cluster.open('table:1')
+  const followers = []
+  for (const user of ['ada', 'bob', 'cy', 'eve'])
+    followers.push(await (await session.login(user)).follow('look', user === 'cy' ? 'cy' : 'ada'))
+  const latest = () => followers.map(({ error, replies }) => error?.code ?? replies.at(-1))
+  runs = 0
+  await session.call('deal', ['ada', 'ace'])
+  assert.deepEqual([runs, latest()], [2, ['ace', 'ace', null, 'permission_denied']])
+
+  await cluster.deploy({ table: withQuery(view => view.identity) })
+  await cluster.advance(2000)
+  assert.deepEqual(latest(), ['ada', 'bob', 'cy', 'eve'])
 })
