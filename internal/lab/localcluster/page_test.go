@@ -108,7 +108,7 @@ func TestApplicationError(t *testing.T) {
 func TestWarningAboutATypeIsShownOnce(t *testing.T) {
 	var l ErrorLog
 	for _, c := range []struct {
-		text string
+		text     string
 		repeated bool
 	}{
 		{"large: session_type=cart session=cart:1", false},
