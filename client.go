@@ -16,15 +16,19 @@ import (
 	"github.com/baton-cluster/baton/pki"
 )
 
-// ClientConfig configures a Client. Addrs is required, and either PKI or TLS.
+// ClientConfig configures a Client. Addrs is required, and either PKI or TLS unless all addresses are URLs.
 type ClientConfig struct {
 	// Addrs are user addresses (host:port) of any nodes, or of a load balancer in
-	// front of them.
+	// front of them. They need UDP. An address may also be the URL that pages use, such as
+	// https://app.example.com, which honours HTTPS_PROXY. With both kinds, the client uses a URL only
+	// while the others do not respond. Dial refuses http:// unless all addresses begin so.
 	Addrs []string
 	// PKI is a directory with the cluster's ca.crt. TLS replaces it in programs that
 	// verify the nodes in another way.
 	PKI string
 	TLS *tls.Config
+	// WebTLS configures the connections to https:// addresses; nil trusts the system's authorities.
+	WebTLS *tls.Config
 	// RelayOnly makes the client connect only to the nodes at Addrs, which relay
 	// to a session's owner. Without it, a client behind a load balancer does so once
 	// it has found that it cannot reach the nodes themselves.
@@ -74,16 +78,15 @@ type Client struct{ c *client.Client }
 
 // Dial connects to the first node of Addrs that answers, and learns the others
 // from it. While the client has sessions, it learns of new nodes within a minute.
-// The client uses QUIC, so the network must let UDP through to the nodes' user ports.
 func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	if len(cfg.Addrs) == 0 {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "Addrs is empty: give the user address of any node")
 	}
 	conf := cfg.TLS
-	if conf == nil && cfg.PKI == "" {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "PKI and TLS are empty: give the directory with the cluster's ca.crt")
-	}
-	if conf == nil {
+	if conf == nil && client.UsesQUIC(cfg.Addrs) {
+		if cfg.PKI == "" {
+			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "PKI and TLS are empty: give the directory with the cluster's ca.crt")
+		}
 		var err error
 		if conf, err = pki.LoadClient(cfg.PKI); err != nil {
 			return nil, err
@@ -96,6 +99,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	c, err := client.Dial(ctx, client.ClientConfig{
 		Addrs:           cfg.Addrs,
 		TLS:             conf,
+		WebTLS:          cfg.WebTLS,
 		Network:         cfg.Network,
 		Clock:           cfg.Clock,
 		Log:             cfg.Log,

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,9 +29,12 @@ const (
 	dialDoublingsMax = 3
 	// dialRTTs is the minimum dial timeout, in recent round trips.
 	dialRTTs = 4
+	// URLDialFactor is how many times as long as QUIC's handshake the dial of a URL may take: DNS, TCP, TLS and the upgrade
+	// need a round trip each.
+	URLDialFactor = 4
 )
 
-// ConnPool shares dialled QUIC connections: many streams on each, a further
+// ConnPool shares dialled connections: many streams on each, a further
 // connection only when they are full. A client has a pool for its sessions, a
 // server for the streams that it relays.
 type ConnPool struct {
@@ -68,6 +72,8 @@ type PoolConfig struct {
 	// Redialer, if set, returns the replacement of Transport for an address at
 	// which a dial or a connection has failed.
 	Redialer func(addr string) Dialer
+	// DialURL, if set, connects to the addresses that are URLs.
+	DialURL func(ctx context.Context, url string) (MuxConn, error)
 
 	// OnConn, if set, runs on the pool's goroutines for each new connection, with
 	// the options of its dial.
@@ -145,7 +151,7 @@ func NewConnPool(cfg PoolConfig) *ConnPool {
 	return p
 }
 
-// Open opens a stream to addr (host:port), dialling if it must. Call Release
+// Open opens a stream to addr, dialling if it must. Call Release
 // for each stream. Errors are *wire.Error: UNAVAILABLE, NOT_AUTHORISED, or the
 // error that the node closed the connection with.
 func (p *ConnPool) Open(ctx context.Context, addr string, conf *tls.Config) (MuxStream, *PooledConn, error) {
@@ -305,7 +311,29 @@ func (p *ConnPool) dial(addr string, conf *tls.Config, d *dialing) {
 	}
 }
 
+// IsURL reports whether addr names a web port, or a proxy before one, rather than the host:port of a user port.
+func IsURL(addr string) bool { return strings.Contains(addr, "://") }
+
+func (p *ConnPool) connectToURL(url string) (MuxConn, error) {
+	ctx, cancel := context.WithCancel(p.ctx)
+	defer cancel()
+	limit := URLDialFactor * p.DialTimeout(url, false)
+	defer p.cfg.Clock.AfterFunc(limit, cancel).Stop()
+	conn, err := p.cfg.DialURL(ctx, url)
+	if err != nil {
+		return nil, p.dialErr(url, err, limit)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stats.Full++
+	return conn, nil
+}
+
 func (p *ConnPool) connect(addr string, conf *tls.Config, f DialOptions) (MuxConn, MuxStream, error) {
+	if IsURL(addr) && p.cfg.DialURL != nil {
+		conn, err := p.connectToURL(addr)
+		return conn, nil, err
+	}
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
 	limit := p.DialTimeout(addr, f.Storm > 0)

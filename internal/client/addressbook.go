@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet"
 )
 
 const (
@@ -93,8 +94,8 @@ func (b *addressBook) markReached(addr string) {
 }
 
 // isBehindBalancer reports whether the client seems to reach nothing but a load
-// balancer: no configured address is a node's own, no node has ever responded
-// at its own address, and one has failed to.
+// balancer: a configured address is a URL or none is a node's own, no node has
+// ever responded at its own address, and one has failed to.
 func (b *addressBook) isBehindBalancer(now time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -108,7 +109,7 @@ func (b *addressBook) isBehindBalancerLocked(now time.Duration) bool {
 	failed := false
 	for _, n := range b.nodes {
 		addr := nodeAddr(n)
-		if slices.Contains(b.seeds, addr) {
+		if slices.Contains(b.seeds, addr) && !slices.ContainsFunc(b.seeds, rpcnet.IsURL) {
 			return false
 		}
 		failed = failed || b.health.get(addr, now) != healthy
@@ -215,7 +216,7 @@ func (b *addressBook) others(now time.Duration, addr string, seeds bool) (others
 			others = append(others, a)
 		}
 	}
-	return others
+	return withURLsLast(others)
 }
 
 // addrs returns all addresses, the configured ones first. b.mu is held.
@@ -229,8 +230,8 @@ func (b *addressBook) addrs() []string {
 	return all
 }
 
-// pickOf is pick with the given candidates, of which first are preferred. b.mu
-// is held.
+// pickOf is pick with the given candidates, of which first are preferred. QUIC comes
+// before URLs. b.mu is held.
 func (b *addressBook) pickOf(first, all []string, now time.Duration, avoid ...string) (addr string, fresh bool) {
 	if len(all) == 0 {
 		return "", false
@@ -239,9 +240,12 @@ func (b *addressBook) pickOf(first, all []string, now time.Duration, avoid ...st
 	for _, try := range []struct {
 		of    []string
 		worst health
-	}{{first, healthy}, {all, healthy}, {all, unconfirmed}, {all, suspected}} {
+	}{{withoutURLs(first), healthy}, {withoutURLs(all), healthy}, {all, healthy}, {all, unconfirmed}, {all, suspected}} {
 		for i := range try.of {
-			if a := try.of[(b.next+i)%len(try.of)]; b.health.get(a, now) <= try.worst && !slices.Contains(avoid, a) {
+			a := try.of[(b.next+i)%len(try.of)]
+			// A URL may lead to another node next time, and be the only way that works.
+			isAvoided := slices.Contains(avoid, a) && (try.worst == healthy || !rpcnet.IsURL(a))
+			if b.health.get(a, now) <= try.worst && !isAvoided {
 				return a, try.worst != suspected
 			}
 		}

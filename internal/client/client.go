@@ -7,10 +7,8 @@ import (
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"log/slog"
 	mrand "math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -33,10 +31,11 @@ const (
 	helloHedgeDelay = 200 * time.Millisecond
 )
 
-// ClientConfig configures a Client. Addrs and TLS are required.
+// ClientConfig configures a Client. Addrs is required, and TLS unless all addresses are URLs.
 type ClientConfig struct {
-	Addrs   []string    // user addresses (host:port) of any nodes, or of a load balancer before them
+	Addrs   []string    // user addresses (host:port) or URLs of any nodes, or of a load balancer before them
 	TLS     *tls.Config // verifies the nodes' certificates; NextProtos is set by Dial
+	WebTLS  *tls.Config // verifies the servers at URLs; nil: with the system's roots
 	Network env.Network
 	Clock   env.Clock
 	Log     *slog.Logger
@@ -88,10 +87,11 @@ func (c ClientConfig) withDefaults() (ClientConfig, error) {
 	if len(c.Addrs) == 0 {
 		faults = append(faults, errors.New("client: ClientConfig.Addrs needs at least one address"))
 	}
-	for _, a := range c.Addrs {
-		if _, _, err := net.SplitHostPort(a); err != nil {
-			faults = append(faults, fmt.Errorf("client: ClientConfig.Addrs: %q is not host:port: %w", a, err))
-		}
+	faults = append(faults, checkAddrs(c.Addrs))
+	c.Addrs = withURLsLast(c.Addrs)
+	if len(c.Addrs) > 0 && !UsesQUIC(c.Addrs) {
+		c.Relay = true
+		c.TLS = &tls.Config{} // no QUIC connection is made
 	}
 	if c.TLS == nil {
 		faults = append(faults, errors.New("client: ClientConfig.TLS is required"))
@@ -154,13 +154,9 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%w", err)
 	}
 	seed := [32]byte(randomBytes(32))
-	socket, err := newSocket(cfg.Network)
-	if err != nil {
-		return nil, err
-	}
 	c := &Client{
-		cfg: cfg, log: cfg.Log, socket: socket, rng: mrand.New(mrand.NewChaCha8(seed)), sessions: map[*Session]struct{}{},
-		onPushGrace: onPushGrace, listed: make(chan struct{}, 1),
+		cfg: cfg, log: cfg.Log, socket: &socket{network: cfg.Network}, rng: mrand.New(mrand.NewChaCha8(seed)),
+		sessions: map[*Session]struct{}{}, onPushGrace: onPushGrace, listed: make(chan struct{}, 1),
 	}
 	c.ports.network = cfg.Network
 	c.slot = c.rng.Float64()
@@ -171,7 +167,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	c.pool = rpcnet.NewConnPool(rpcnet.PoolConfig{
 		Transport: c.socket, Redialer: c.redialer, Clock: cfg.Clock, DialTimeout: cfg.DialTimeout,
 		QUIC: qconf, StormQUIC: storm, Workers: &c.wg,
-		OnConn: c.refreshNodes,
+		OnConn: c.refreshNodes, DialURL: c.dialURL,
 	})
 	if err := c.connect(ctx); err != nil {
 		_ = c.Close()
@@ -217,8 +213,8 @@ func (c *Client) connect(ctx context.Context) error {
 		if ctx.Err() != nil {
 			e := wire.Errorf(
 				wire.Code_UNAVAILABLE,
-				"none of %v answered: %v; check that the addresses are user ports of a running cluster, "+
-					"and that no firewall or proxy blocks UDP, which this client needs for QUIC",
+				"none of %v answered: %v; check that the addresses are those of a running cluster; "+
+					"if a firewall or proxy blocks UDP, give the URL that pages use",
 				c.cfg.Addrs,
 				last,
 			)
@@ -273,7 +269,11 @@ func (c *Client) hedgeDelay(addr string) time.Duration {
 	if c.pool.HasConnTo(addr) {
 		return 0
 	}
-	return max(hedgeMin, hedgeRTTs*c.book.lastRTT())
+	delay := max(hedgeMin, hedgeRTTs*c.book.lastRTT())
+	if rpcnet.IsURL(addr) {
+		delay *= rpcnet.URLDialFactor
+	}
+	return delay
 }
 
 // refreshNodes fetches the list of nodes over a new connection. In a reconnect
@@ -330,10 +330,10 @@ func (c *Client) sendHello(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	if err := qs.TryWriteAll(b); err != nil {
+	defer func() { _ = qs.Close() }()
+	if _, err := qs.Write(b); err != nil {
 		return rpcnet.StreamError(err)
 	}
-	defer func() { _ = qs.Close() }()
 	if b, err = rpcnet.ReadFrame(bufio.NewReaderSize(qs, rpcnet.StreamReadBytes), rpcnet.HelloBytesMax, nil); err != nil {
 		return rpcnet.StreamError(err)
 	}

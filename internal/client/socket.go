@@ -17,7 +17,7 @@ import (
 // socket is a client's packet socket, with the QUIC connections on it. The
 // operating system may close the socket: a phone does so when the program
 // sleeps or a VPN starts. QUIC then ends all connections and dials no more, so
-// the next dial makes a new socket.
+// the next dial makes a new socket. The first dial makes the first.
 type socket struct {
 	network env.Network
 
@@ -27,12 +27,7 @@ type socket struct {
 	closed bool
 }
 
-func newSocket(network env.Network) (*socket, error) {
-	s := &socket{network: network}
-	return s, s.open()
-}
-
-// open creates the packet socket. s.mu is held, except in newSocket.
+// open creates the packet socket. s.mu is held.
 func (s *socket) open() error {
 	packet, err := s.network.ListenPacket(":0")
 	if err != nil {
@@ -53,9 +48,10 @@ func (s *socket) DialEarly(ctx context.Context, to net.Addr, conf *tls.Config, q
 }
 
 func (s *socket) dial(with func(rpcnet.Muxer) (rpcnet.MuxConn, error)) (rpcnet.MuxConn, error) {
-	s.mu.Lock()
-	tr := s.tr
-	s.mu.Unlock()
+	tr, err := s.renew(nil)
+	if err != nil {
+		return nil, err
+	}
 	qc, err := with(tr)
 	if !errors.Is(err, net.ErrClosed) {
 		return qc, err
@@ -71,7 +67,10 @@ func (s *socket) dial(with func(rpcnet.Muxer) (rpcnet.MuxConn, error)) (rpcnet.M
 func (s *socket) renew(lost rpcnet.Muxer) (rpcnet.Muxer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || s.tr != lost {
+	if s.closed {
+		return nil, net.ErrClosed
+	}
+	if s.tr != lost {
 		return s.tr, nil
 	}
 	_ = s.closeLocked()
@@ -90,6 +89,9 @@ func (s *socket) Close() error {
 // closeLocked closes the Muxer and the socket, which may be closed already.
 // s.mu is held.
 func (s *socket) closeLocked() error {
+	if s.tr == nil {
+		return nil
+	}
 	err := s.tr.Close()
 	if gone := s.packet.Close(); !errors.Is(gone, net.ErrClosed) {
 		err = errors.Join(err, gone)
@@ -115,10 +117,7 @@ func (f *freshPorts) DialEarly(ctx context.Context, to net.Addr, conf *tls.Confi
 }
 
 func (f *freshPorts) dial(with func(*socket) (rpcnet.MuxConn, error)) (rpcnet.MuxConn, error) {
-	s, err := newSocket(f.network)
-	if err != nil {
-		return nil, err
-	}
+	s := &socket{network: f.network}
 	qc, err := with(s)
 	if err != nil {
 		_ = s.Close()

@@ -13,8 +13,17 @@ import (
 func TestClientLinksNoServer(t *testing.T) {
 	t.Chdir(root)
 	banned := []string{
-		"hashicorp/raft", "bbolt", "memberlist", "prometheus", "coder/websocket", "quic-go/http3",
-		module + "/server", module + "/cluster", module + "/store", module + "/migrate", module + "/internal/worker",
+		"hashicorp/raft",
+		"bbolt",
+		"memberlist",
+		"prometheus",
+		"quic-go/http3",
+		module + "/server",
+		module + "/cluster",
+		module + "/store",
+		module + "/migrate",
+		module + "/internal/worker",
+		module + "/internal/gateway",
 	}
 	for _, pkg := range []string{".", "./admin"} {
 		out, err := exec.Command("go", "list", "-deps", pkg).Output()

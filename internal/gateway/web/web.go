@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/gateway/web/jsclient"
+	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/internal/net/httppace"
@@ -25,7 +26,7 @@ import (
 
 const (
 	// Path is the URL path for WebSockets.
-	Path = "/baton"
+	Path = channels.Path
 	// heartbeat is the interval between heartbeats to a client. After three
 	// missed heartbeats, a lost client is detected within 16 s. A page considers
 	// a node lost after two.

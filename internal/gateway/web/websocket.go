@@ -19,9 +19,8 @@ import (
 )
 
 const (
-	// SubprotocolMux is the WebSocket subprotocol that a client must offer. It may also offer bearer.TOKEN, which puts the
-	// token in a header rather than in a URL that would be logged.
-	SubprotocolMux = "baton.mux.1"
+	// SubprotocolMux is the WebSocket subprotocol that a client must offer.
+	SubprotocolMux = channels.Subprotocol
 	// silenceMax is the period in which a client must send something. Each stream's heartbeat makes it do so.
 	silenceMax = 4 * heartbeat
 	// partBytesMax bounds the messages that a node sends.
