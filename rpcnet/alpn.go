@@ -17,6 +17,6 @@ const (
 	ALPNEnrol = "baton-enrol/1"
 	// ALPNUser carries clients' sessions, over QUIC.
 	ALPNUser = "baton/1"
-	// ALPNRelay carries sessions that a node relays to their owner, over QUIC.
+	// ALPNRelay carries sessions that a node relays to their owner: over QUIC, or as channels on the management port.
 	ALPNRelay = "baton-relay/1"
 )

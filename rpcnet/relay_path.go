@@ -23,7 +23,7 @@ type RelayTarget struct {
 	Addrs []string
 	// TLS must offer ALPNRelay and this node's certificate.
 	TLS *tls.Config
-	// Tunnel, if set, opens a stream to the node that does not need its user port. The stream ends with ctx.
+	// Tunnel, if set, opens a stream to the node that does not need its user port. It returns once the node has responded.
 	Tunnel func(ctx context.Context) (MuxStream, error)
 }
 

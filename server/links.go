@@ -15,8 +15,16 @@ func (n *Node) keepLinks(context.Context) error {
 
 func (n *Node) newLinkKeeper() *links.Keeper {
 	return links.NewKeeper(
-		links.Config{Self: n.id, Servers: n.cluster.Servers, Connect: n.peers.Connect, Clock: n.cfg.Clock, Log: n.cfg.Log},
+		links.Config{Self: n.id, Servers: n.cluster.Servers, Connect: n.connectTo, Clock: n.cfg.Clock, Log: n.cfg.Log},
 	)
+}
+
+// connectTo opens the missing connections to the management port at addr.
+func (n *Node) connectTo(ctx context.Context, addr string) error {
+	if err := n.peers.Connect(ctx, addr); err != nil {
+		return err
+	}
+	return n.tunnels.Connect(ctx, addr)
 }
 
 // localLinks describes this node's links to operators.

@@ -69,6 +69,7 @@ func (n *Node) serveAssign(ctx context.Context, req *wire.AssignReq) (*wire.Loca
 type workerCalls struct {
 	cluster  *cluster.Cluster
 	peers    *peer.Peers
+	tunnels  *tunnel.Tunnels
 	links    *links.Keeper
 	identity *pki.Identity
 	// The director and the user port are constructed after the worker, and before its first call.
@@ -134,7 +135,7 @@ func (c workerCalls) relayTarget(to *wire.NodeInfo) rpcnet.RelayTarget {
 
 // openTunnel opens a tunnel to the management port at addr, through the leader if necessary.
 func (c workerCalls) openTunnel(ctx context.Context, addr string) (rpcnet.MuxStream, error) {
-	return tunnel.Open(ctx, c.peers, addr, c.detourTo(addr))
+	return c.tunnels.Open(ctx, addr, c.detourTo(addr))
 }
 
 // orderMax bounds the sessions in one OrderResp.

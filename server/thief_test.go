@@ -172,7 +172,7 @@ func (th *thief) waysIn(usedToken string) map[string]func(node int) bool {
 		}
 	}
 	for name, id := range map[string]*pki.Identity{"its node key": th.node, "a forged n2": forged, "a node that it has added": joined} {
-		for _, alpn := range []string{rpcnet.ALPNRaft, rpcnet.ALPNGossip, rpcnet.ALPNPeer, rpcnet.ALPNAdmin} {
+		for _, alpn := range []string{rpcnet.ALPNRaft, rpcnet.ALPNGossip, rpcnet.ALPNPeer, rpcnet.ALPNRelay, rpcnet.ALPNAdmin} {
 			ways[name+" with "+alpn] = func(n int) bool { return th.shakesHands(n, id, alpn) }
 		}
 		ways[name+" as a relay"] = func(n int) bool { return th.greet(n, id.RelayClient()) != nil }

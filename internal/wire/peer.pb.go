@@ -164,6 +164,54 @@ func (x *PeerHello) GetAppendStream() bool {
 	return false
 }
 
+// TunnelOpen is the first frame of a relayed stream on the management port.
+type TunnelOpen struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PassTo        string                 `protobuf:"bytes,1,opt,name=pass_to,json=passTo,proto3" json:"pass_to,omitempty"` // the owner's management address, if the receiver is only to pass the stream on
+	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`                   // the name of the relaying node, if the sender passes the stream on
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TunnelOpen) Reset() {
+	*x = TunnelOpen{}
+	mi := &file_wire_peer_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TunnelOpen) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TunnelOpen) ProtoMessage() {}
+
+func (x *TunnelOpen) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *TunnelOpen) GetPassTo() string {
+	if x != nil {
+		return x.PassTo
+	}
+	return ""
+}
+
+func (x *TunnelOpen) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
 type PeerFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // chosen by the caller; the response repeats it
@@ -179,7 +227,7 @@ type PeerFrame struct {
 
 func (x *PeerFrame) Reset() {
 	*x = PeerFrame{}
-	mi := &file_wire_peer_proto_msgTypes[1]
+	mi := &file_wire_peer_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -191,7 +239,7 @@ func (x *PeerFrame) String() string {
 func (*PeerFrame) ProtoMessage() {}
 
 func (x *PeerFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[1]
+	mi := &file_wire_peer_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -276,7 +324,7 @@ type PeerCall struct {
 
 func (x *PeerCall) Reset() {
 	*x = PeerCall{}
-	mi := &file_wire_peer_proto_msgTypes[2]
+	mi := &file_wire_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -288,7 +336,7 @@ func (x *PeerCall) String() string {
 func (*PeerCall) ProtoMessage() {}
 
 func (x *PeerCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[2]
+	mi := &file_wire_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -332,7 +380,7 @@ type PeerAnswer struct {
 
 func (x *PeerAnswer) Reset() {
 	*x = PeerAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[3]
+	mi := &file_wire_peer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -344,7 +392,7 @@ func (x *PeerAnswer) String() string {
 func (*PeerAnswer) ProtoMessage() {}
 
 func (x *PeerAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[3]
+	mi := &file_wire_peer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +439,7 @@ type PeerCancel struct {
 
 func (x *PeerCancel) Reset() {
 	*x = PeerCancel{}
-	mi := &file_wire_peer_proto_msgTypes[4]
+	mi := &file_wire_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -403,7 +451,7 @@ func (x *PeerCancel) String() string {
 func (*PeerCancel) ProtoMessage() {}
 
 func (x *PeerCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[4]
+	mi := &file_wire_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -427,7 +475,7 @@ type ProposeReq struct {
 
 func (x *ProposeReq) Reset() {
 	*x = ProposeReq{}
-	mi := &file_wire_peer_proto_msgTypes[5]
+	mi := &file_wire_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -439,7 +487,7 @@ func (x *ProposeReq) String() string {
 func (*ProposeReq) ProtoMessage() {}
 
 func (x *ProposeReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[5]
+	mi := &file_wire_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -491,7 +539,7 @@ type ProposeResp struct {
 
 func (x *ProposeResp) Reset() {
 	*x = ProposeResp{}
-	mi := &file_wire_peer_proto_msgTypes[6]
+	mi := &file_wire_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -503,7 +551,7 @@ func (x *ProposeResp) String() string {
 func (*ProposeResp) ProtoMessage() {}
 
 func (x *ProposeResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[6]
+	mi := &file_wire_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -550,7 +598,7 @@ type FindReq struct {
 
 func (x *FindReq) Reset() {
 	*x = FindReq{}
-	mi := &file_wire_peer_proto_msgTypes[7]
+	mi := &file_wire_peer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +610,7 @@ func (x *FindReq) String() string {
 func (*FindReq) ProtoMessage() {}
 
 func (x *FindReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[7]
+	mi := &file_wire_peer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -649,7 +697,7 @@ type FindResp struct {
 
 func (x *FindResp) Reset() {
 	*x = FindResp{}
-	mi := &file_wire_peer_proto_msgTypes[8]
+	mi := &file_wire_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +709,7 @@ func (x *FindResp) String() string {
 func (*FindResp) ProtoMessage() {}
 
 func (x *FindResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[8]
+	mi := &file_wire_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -856,7 +904,7 @@ type VotesReq struct {
 
 func (x *VotesReq) Reset() {
 	*x = VotesReq{}
-	mi := &file_wire_peer_proto_msgTypes[9]
+	mi := &file_wire_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -868,7 +916,7 @@ func (x *VotesReq) String() string {
 func (*VotesReq) ProtoMessage() {}
 
 func (x *VotesReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[9]
+	mi := &file_wire_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +945,7 @@ type VotesResp struct {
 
 func (x *VotesResp) Reset() {
 	*x = VotesResp{}
-	mi := &file_wire_peer_proto_msgTypes[10]
+	mi := &file_wire_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -909,7 +957,7 @@ func (x *VotesResp) String() string {
 func (*VotesResp) ProtoMessage() {}
 
 func (x *VotesResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[10]
+	mi := &file_wire_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -961,7 +1009,7 @@ type PledgeReq struct {
 
 func (x *PledgeReq) Reset() {
 	*x = PledgeReq{}
-	mi := &file_wire_peer_proto_msgTypes[11]
+	mi := &file_wire_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -973,7 +1021,7 @@ func (x *PledgeReq) String() string {
 func (*PledgeReq) ProtoMessage() {}
 
 func (x *PledgeReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[11]
+	mi := &file_wire_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1016,7 +1064,7 @@ type PledgeResp struct {
 
 func (x *PledgeResp) Reset() {
 	*x = PledgeResp{}
-	mi := &file_wire_peer_proto_msgTypes[12]
+	mi := &file_wire_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1076,7 @@ func (x *PledgeResp) String() string {
 func (*PledgeResp) ProtoMessage() {}
 
 func (x *PledgeResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[12]
+	mi := &file_wire_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1123,7 @@ type JoinReq struct {
 
 func (x *JoinReq) Reset() {
 	*x = JoinReq{}
-	mi := &file_wire_peer_proto_msgTypes[13]
+	mi := &file_wire_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1135,7 @@ func (x *JoinReq) String() string {
 func (*JoinReq) ProtoMessage() {}
 
 func (x *JoinReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[13]
+	mi := &file_wire_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1150,7 +1198,7 @@ type JoinResp struct {
 
 func (x *JoinResp) Reset() {
 	*x = JoinResp{}
-	mi := &file_wire_peer_proto_msgTypes[14]
+	mi := &file_wire_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1162,7 +1210,7 @@ func (x *JoinResp) String() string {
 func (*JoinResp) ProtoMessage() {}
 
 func (x *JoinResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[14]
+	mi := &file_wire_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1197,7 +1245,7 @@ type AddCellResp struct {
 
 func (x *AddCellResp) Reset() {
 	*x = AddCellResp{}
-	mi := &file_wire_peer_proto_msgTypes[15]
+	mi := &file_wire_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1257,7 @@ func (x *AddCellResp) String() string {
 func (*AddCellResp) ProtoMessage() {}
 
 func (x *AddCellResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[15]
+	mi := &file_wire_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1290,7 @@ type PrepareReq struct {
 
 func (x *PrepareReq) Reset() {
 	*x = PrepareReq{}
-	mi := &file_wire_peer_proto_msgTypes[16]
+	mi := &file_wire_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1302,7 @@ func (x *PrepareReq) String() string {
 func (*PrepareReq) ProtoMessage() {}
 
 func (x *PrepareReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[16]
+	mi := &file_wire_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1356,7 @@ type PrepareResp struct {
 
 func (x *PrepareResp) Reset() {
 	*x = PrepareResp{}
-	mi := &file_wire_peer_proto_msgTypes[17]
+	mi := &file_wire_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1368,7 @@ func (x *PrepareResp) String() string {
 func (*PrepareResp) ProtoMessage() {}
 
 func (x *PrepareResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[17]
+	mi := &file_wire_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1345,7 +1393,7 @@ type WarmReq struct {
 
 func (x *WarmReq) Reset() {
 	*x = WarmReq{}
-	mi := &file_wire_peer_proto_msgTypes[18]
+	mi := &file_wire_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1357,7 +1405,7 @@ func (x *WarmReq) String() string {
 func (*WarmReq) ProtoMessage() {}
 
 func (x *WarmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[18]
+	mi := &file_wire_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1405,7 +1453,7 @@ type WarmResp struct {
 
 func (x *WarmResp) Reset() {
 	*x = WarmResp{}
-	mi := &file_wire_peer_proto_msgTypes[19]
+	mi := &file_wire_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1417,7 +1465,7 @@ func (x *WarmResp) String() string {
 func (*WarmResp) ProtoMessage() {}
 
 func (x *WarmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[19]
+	mi := &file_wire_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1450,7 +1498,7 @@ type InviteReq struct {
 
 func (x *InviteReq) Reset() {
 	*x = InviteReq{}
-	mi := &file_wire_peer_proto_msgTypes[20]
+	mi := &file_wire_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1462,7 +1510,7 @@ func (x *InviteReq) String() string {
 func (*InviteReq) ProtoMessage() {}
 
 func (x *InviteReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[20]
+	mi := &file_wire_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1565,7 @@ type InviteResp struct {
 
 func (x *InviteResp) Reset() {
 	*x = InviteResp{}
-	mi := &file_wire_peer_proto_msgTypes[21]
+	mi := &file_wire_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +1577,7 @@ func (x *InviteResp) String() string {
 func (*InviteResp) ProtoMessage() {}
 
 func (x *InviteResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[21]
+	mi := &file_wire_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1562,7 +1610,7 @@ type SendSessionReq struct {
 
 func (x *SendSessionReq) Reset() {
 	*x = SendSessionReq{}
-	mi := &file_wire_peer_proto_msgTypes[22]
+	mi := &file_wire_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1622,7 @@ func (x *SendSessionReq) String() string {
 func (*SendSessionReq) ProtoMessage() {}
 
 func (x *SendSessionReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[22]
+	mi := &file_wire_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1682,7 @@ type SendSessionResp struct {
 
 func (x *SendSessionResp) Reset() {
 	*x = SendSessionResp{}
-	mi := &file_wire_peer_proto_msgTypes[23]
+	mi := &file_wire_peer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1694,7 @@ func (x *SendSessionResp) String() string {
 func (*SendSessionResp) ProtoMessage() {}
 
 func (x *SendSessionResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[23]
+	mi := &file_wire_peer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1766,7 @@ type TransferReq struct {
 
 func (x *TransferReq) Reset() {
 	*x = TransferReq{}
-	mi := &file_wire_peer_proto_msgTypes[24]
+	mi := &file_wire_peer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1730,7 +1778,7 @@ func (x *TransferReq) String() string {
 func (*TransferReq) ProtoMessage() {}
 
 func (x *TransferReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[24]
+	mi := &file_wire_peer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1810,7 +1858,7 @@ type TransferResp struct {
 
 func (x *TransferResp) Reset() {
 	*x = TransferResp{}
-	mi := &file_wire_peer_proto_msgTypes[25]
+	mi := &file_wire_peer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +1870,7 @@ func (x *TransferResp) String() string {
 func (*TransferResp) ProtoMessage() {}
 
 func (x *TransferResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[25]
+	mi := &file_wire_peer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +1928,7 @@ type OrderReq struct {
 
 func (x *OrderReq) Reset() {
 	*x = OrderReq{}
-	mi := &file_wire_peer_proto_msgTypes[26]
+	mi := &file_wire_peer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +1940,7 @@ func (x *OrderReq) String() string {
 func (*OrderReq) ProtoMessage() {}
 
 func (x *OrderReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[26]
+	mi := &file_wire_peer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +1977,7 @@ type OrderResp struct {
 
 func (x *OrderResp) Reset() {
 	*x = OrderResp{}
-	mi := &file_wire_peer_proto_msgTypes[27]
+	mi := &file_wire_peer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1941,7 +1989,7 @@ func (x *OrderResp) String() string {
 func (*OrderResp) ProtoMessage() {}
 
 func (x *OrderResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[27]
+	mi := &file_wire_peer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1977,7 +2025,7 @@ type MoveIdleReq struct {
 
 func (x *MoveIdleReq) Reset() {
 	*x = MoveIdleReq{}
-	mi := &file_wire_peer_proto_msgTypes[28]
+	mi := &file_wire_peer_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2037,7 @@ func (x *MoveIdleReq) String() string {
 func (*MoveIdleReq) ProtoMessage() {}
 
 func (x *MoveIdleReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[28]
+	mi := &file_wire_peer_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2024,7 +2072,7 @@ type MoveIdleResp struct {
 
 func (x *MoveIdleResp) Reset() {
 	*x = MoveIdleResp{}
-	mi := &file_wire_peer_proto_msgTypes[29]
+	mi := &file_wire_peer_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2084,7 @@ func (x *MoveIdleResp) String() string {
 func (*MoveIdleResp) ProtoMessage() {}
 
 func (x *MoveIdleResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[29]
+	mi := &file_wire_peer_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2070,7 +2118,7 @@ type WallClockReq struct {
 
 func (x *WallClockReq) Reset() {
 	*x = WallClockReq{}
-	mi := &file_wire_peer_proto_msgTypes[30]
+	mi := &file_wire_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2130,7 @@ func (x *WallClockReq) String() string {
 func (*WallClockReq) ProtoMessage() {}
 
 func (x *WallClockReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[30]
+	mi := &file_wire_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2102,7 +2150,7 @@ type WallClockResp struct {
 
 func (x *WallClockResp) Reset() {
 	*x = WallClockResp{}
-	mi := &file_wire_peer_proto_msgTypes[31]
+	mi := &file_wire_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2114,7 +2162,7 @@ func (x *WallClockResp) String() string {
 func (*WallClockResp) ProtoMessage() {}
 
 func (x *WallClockResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[31]
+	mi := &file_wire_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2190,7 @@ type AssignReq struct {
 
 func (x *AssignReq) Reset() {
 	*x = AssignReq{}
-	mi := &file_wire_peer_proto_msgTypes[32]
+	mi := &file_wire_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2154,7 +2202,7 @@ func (x *AssignReq) String() string {
 func (*AssignReq) ProtoMessage() {}
 
 func (x *AssignReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[32]
+	mi := &file_wire_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2188,7 +2236,7 @@ type LocateReq struct {
 
 func (x *LocateReq) Reset() {
 	*x = LocateReq{}
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2248,7 @@ func (x *LocateReq) String() string {
 func (*LocateReq) ProtoMessage() {}
 
 func (x *LocateReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[33]
+	mi := &file_wire_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2311,7 @@ type LocateResp struct {
 
 func (x *LocateResp) Reset() {
 	*x = LocateResp{}
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2323,7 @@ func (x *LocateResp) String() string {
 func (*LocateResp) ProtoMessage() {}
 
 func (x *LocateResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[34]
+	mi := &file_wire_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2316,7 +2364,7 @@ type LoginReq struct {
 
 func (x *LoginReq) Reset() {
 	*x = LoginReq{}
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2328,7 +2376,7 @@ func (x *LoginReq) String() string {
 func (*LoginReq) ProtoMessage() {}
 
 func (x *LoginReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[35]
+	mi := &file_wire_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2447,7 @@ type LoginResp struct {
 
 func (x *LoginResp) Reset() {
 	*x = LoginResp{}
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2459,7 @@ func (x *LoginResp) String() string {
 func (*LoginResp) ProtoMessage() {}
 
 func (x *LoginResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[36]
+	mi := &file_wire_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2515,7 @@ type ConnectionState struct {
 
 func (x *ConnectionState) Reset() {
 	*x = ConnectionState{}
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2479,7 +2527,7 @@ func (x *ConnectionState) String() string {
 func (*ConnectionState) ProtoMessage() {}
 
 func (x *ConnectionState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[37]
+	mi := &file_wire_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2586,7 +2634,7 @@ type BatchedState struct {
 
 func (x *BatchedState) Reset() {
 	*x = BatchedState{}
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2598,7 +2646,7 @@ func (x *BatchedState) String() string {
 func (*BatchedState) ProtoMessage() {}
 
 func (x *BatchedState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2694,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2658,7 +2706,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2723,7 +2771,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2735,7 +2783,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2782,7 +2830,7 @@ type Transport struct {
 
 func (x *Transport) Reset() {
 	*x = Transport{}
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2794,7 +2842,7 @@ func (x *Transport) String() string {
 func (*Transport) ProtoMessage() {}
 
 func (x *Transport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2857,7 +2905,7 @@ type StateHashReq struct {
 
 func (x *StateHashReq) Reset() {
 	*x = StateHashReq{}
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +2917,7 @@ func (x *StateHashReq) String() string {
 func (*StateHashReq) ProtoMessage() {}
 
 func (x *StateHashReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2897,7 +2945,7 @@ type StateHashResp struct {
 
 func (x *StateHashResp) Reset() {
 	*x = StateHashResp{}
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +2957,7 @@ func (x *StateHashResp) String() string {
 func (*StateHashResp) ProtoMessage() {}
 
 func (x *StateHashResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2952,7 +3000,7 @@ type MoveOffer struct {
 
 func (x *MoveOffer) Reset() {
 	*x = MoveOffer{}
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2964,7 +3012,7 @@ func (x *MoveOffer) String() string {
 func (*MoveOffer) ProtoMessage() {}
 
 func (x *MoveOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3049,7 +3097,7 @@ type MoveAnswer struct {
 
 func (x *MoveAnswer) Reset() {
 	*x = MoveAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3109,7 @@ func (x *MoveAnswer) String() string {
 func (*MoveAnswer) ProtoMessage() {}
 
 func (x *MoveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3151,7 @@ type ConfirmReq struct {
 
 func (x *ConfirmReq) Reset() {
 	*x = ConfirmReq{}
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3115,7 +3163,7 @@ func (x *ConfirmReq) String() string {
 func (*ConfirmReq) ProtoMessage() {}
 
 func (x *ConfirmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3190,7 @@ type ConfirmResp struct {
 
 func (x *ConfirmResp) Reset() {
 	*x = ConfirmResp{}
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3154,7 +3202,7 @@ func (x *ConfirmResp) String() string {
 func (*ConfirmResp) ProtoMessage() {}
 
 func (x *ConfirmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3187,7 +3235,7 @@ type RenewReq struct {
 
 func (x *RenewReq) Reset() {
 	*x = RenewReq{}
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3199,7 +3247,7 @@ func (x *RenewReq) String() string {
 func (*RenewReq) ProtoMessage() {}
 
 func (x *RenewReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3305,7 @@ type RenewResp struct {
 
 func (x *RenewResp) Reset() {
 	*x = RenewResp{}
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3317,7 @@ func (x *RenewResp) String() string {
 func (*RenewResp) ProtoMessage() {}
 
 func (x *RenewResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3320,7 +3368,7 @@ type PromiseReq struct {
 
 func (x *PromiseReq) Reset() {
 	*x = PromiseReq{}
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3380,7 @@ func (x *PromiseReq) String() string {
 func (*PromiseReq) ProtoMessage() {}
 
 func (x *PromiseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3368,7 +3416,7 @@ type PromiseResp struct {
 
 func (x *PromiseResp) Reset() {
 	*x = PromiseResp{}
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3380,7 +3428,7 @@ func (x *PromiseResp) String() string {
 func (*PromiseResp) ProtoMessage() {}
 
 func (x *PromiseResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3424,7 +3472,7 @@ type WhereReq struct {
 
 func (x *WhereReq) Reset() {
 	*x = WhereReq{}
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3436,7 +3484,7 @@ func (x *WhereReq) String() string {
 func (*WhereReq) ProtoMessage() {}
 
 func (x *WhereReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3475,7 +3523,7 @@ type WhereResp struct {
 
 func (x *WhereResp) Reset() {
 	*x = WhereResp{}
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3535,7 @@ func (x *WhereResp) String() string {
 func (*WhereResp) ProtoMessage() {}
 
 func (x *WhereResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3553,7 +3601,7 @@ type SucceedReq struct {
 
 func (x *SucceedReq) Reset() {
 	*x = SucceedReq{}
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3565,7 +3613,7 @@ func (x *SucceedReq) String() string {
 func (*SucceedReq) ProtoMessage() {}
 
 func (x *SucceedReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +3653,7 @@ type SucceedResp struct {
 
 func (x *SucceedResp) Reset() {
 	*x = SucceedResp{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3617,7 +3665,7 @@ func (x *SucceedResp) String() string {
 func (*SucceedResp) ProtoMessage() {}
 
 func (x *SucceedResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3645,7 +3693,7 @@ type EnrolReq struct {
 
 func (x *EnrolReq) Reset() {
 	*x = EnrolReq{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3657,7 +3705,7 @@ func (x *EnrolReq) String() string {
 func (*EnrolReq) ProtoMessage() {}
 
 func (x *EnrolReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3772,7 @@ type EnrolResp struct {
 
 func (x *EnrolResp) Reset() {
 	*x = EnrolResp{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3736,7 +3784,7 @@ func (x *EnrolResp) String() string {
 func (*EnrolResp) ProtoMessage() {}
 
 func (x *EnrolResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3800,7 +3848,7 @@ type MarkerReq struct {
 
 func (x *MarkerReq) Reset() {
 	*x = MarkerReq{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3812,7 +3860,7 @@ func (x *MarkerReq) String() string {
 func (*MarkerReq) ProtoMessage() {}
 
 func (x *MarkerReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +3897,7 @@ type PeekReq struct {
 
 func (x *PeekReq) Reset() {
 	*x = PeekReq{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +3909,7 @@ func (x *PeekReq) String() string {
 func (*PeekReq) ProtoMessage() {}
 
 func (x *PeekReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3895,7 +3943,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3907,7 +3955,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3934,7 +3982,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3946,7 +3994,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3967,7 +4015,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4027,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4016,7 +4064,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4028,7 +4076,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4111,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4075,7 +4123,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +4159,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4123,7 +4171,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4205,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4169,7 +4217,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4197,7 +4245,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4209,7 +4257,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4237,7 +4285,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4297,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4297,7 +4345,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4309,7 +4357,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4390,7 +4438,7 @@ type DetourReq struct {
 
 func (x *DetourReq) Reset() {
 	*x = DetourReq{}
-	mi := &file_wire_peer_proto_msgTypes[70]
+	mi := &file_wire_peer_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4450,7 @@ func (x *DetourReq) String() string {
 func (*DetourReq) ProtoMessage() {}
 
 func (x *DetourReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[70]
+	mi := &file_wire_peer_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4454,7 +4502,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[71]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4466,7 +4514,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[71]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4567,7 +4615,7 @@ type ExternalCaller struct {
 
 func (x *ExternalCaller) Reset() {
 	*x = ExternalCaller{}
-	mi := &file_wire_peer_proto_msgTypes[72]
+	mi := &file_wire_peer_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4579,7 +4627,7 @@ func (x *ExternalCaller) String() string {
 func (*ExternalCaller) ProtoMessage() {}
 
 func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[72]
+	mi := &file_wire_peer_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4659,7 +4707,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[73]
+	mi := &file_wire_peer_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4671,7 +4719,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[73]
+	mi := &file_wire_peer_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4745,7 +4793,11 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x12\x13\n" +
 	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\x12\x16\n" +
 	"\x06log_id\x18\xff\x03 \x01(\fR\x05logId\x12#\n" +
-	"\rappend_stream\x18\x14 \x01(\bR\fappendStream\"\xbc\x01\n" +
+	"\rappend_stream\x18\x14 \x01(\bR\fappendStream\"9\n" +
+	"\n" +
+	"TunnelOpen\x12\x17\n" +
+	"\apass_to\x18\x01 \x01(\tR\x06passTo\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\tR\x04from\"\xbc\x01\n" +
 	"\tPeerFrame\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\x04call\x18\x02 \x01(\v2\x17.baton.wire.v1.PeerCallH\x00R\x04call\x123\n" +
@@ -5146,158 +5198,159 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
-	(*PeerFrame)(nil),       // 2: baton.wire.v1.PeerFrame
-	(*PeerCall)(nil),        // 3: baton.wire.v1.PeerCall
-	(*PeerAnswer)(nil),      // 4: baton.wire.v1.PeerAnswer
-	(*PeerCancel)(nil),      // 5: baton.wire.v1.PeerCancel
-	(*ProposeReq)(nil),      // 6: baton.wire.v1.ProposeReq
-	(*ProposeResp)(nil),     // 7: baton.wire.v1.ProposeResp
-	(*FindReq)(nil),         // 8: baton.wire.v1.FindReq
-	(*FindResp)(nil),        // 9: baton.wire.v1.FindResp
-	(*VotesReq)(nil),        // 10: baton.wire.v1.VotesReq
-	(*VotesResp)(nil),       // 11: baton.wire.v1.VotesResp
-	(*PledgeReq)(nil),       // 12: baton.wire.v1.PledgeReq
-	(*PledgeResp)(nil),      // 13: baton.wire.v1.PledgeResp
-	(*JoinReq)(nil),         // 14: baton.wire.v1.JoinReq
-	(*JoinResp)(nil),        // 15: baton.wire.v1.JoinResp
-	(*AddCellResp)(nil),     // 16: baton.wire.v1.AddCellResp
-	(*PrepareReq)(nil),      // 17: baton.wire.v1.PrepareReq
-	(*PrepareResp)(nil),     // 18: baton.wire.v1.PrepareResp
-	(*WarmReq)(nil),         // 19: baton.wire.v1.WarmReq
-	(*WarmResp)(nil),        // 20: baton.wire.v1.WarmResp
-	(*InviteReq)(nil),       // 21: baton.wire.v1.InviteReq
-	(*InviteResp)(nil),      // 22: baton.wire.v1.InviteResp
-	(*SendSessionReq)(nil),  // 23: baton.wire.v1.SendSessionReq
-	(*SendSessionResp)(nil), // 24: baton.wire.v1.SendSessionResp
-	(*TransferReq)(nil),     // 25: baton.wire.v1.TransferReq
-	(*TransferResp)(nil),    // 26: baton.wire.v1.TransferResp
-	(*OrderReq)(nil),        // 27: baton.wire.v1.OrderReq
-	(*OrderResp)(nil),       // 28: baton.wire.v1.OrderResp
-	(*MoveIdleReq)(nil),     // 29: baton.wire.v1.MoveIdleReq
-	(*MoveIdleResp)(nil),    // 30: baton.wire.v1.MoveIdleResp
-	(*WallClockReq)(nil),    // 31: baton.wire.v1.WallClockReq
-	(*WallClockResp)(nil),   // 32: baton.wire.v1.WallClockResp
-	(*AssignReq)(nil),       // 33: baton.wire.v1.AssignReq
-	(*LocateReq)(nil),       // 34: baton.wire.v1.LocateReq
-	(*LocateResp)(nil),      // 35: baton.wire.v1.LocateResp
-	(*LoginReq)(nil),        // 36: baton.wire.v1.LoginReq
-	(*LoginResp)(nil),       // 37: baton.wire.v1.LoginResp
-	(*ConnectionState)(nil), // 38: baton.wire.v1.ConnectionState
-	(*BatchedState)(nil),    // 39: baton.wire.v1.BatchedState
-	(*Connection)(nil),      // 40: baton.wire.v1.Connection
-	(*Cursor)(nil),          // 41: baton.wire.v1.Cursor
-	(*Transport)(nil),       // 42: baton.wire.v1.Transport
-	(*StateHashReq)(nil),    // 43: baton.wire.v1.StateHashReq
-	(*StateHashResp)(nil),   // 44: baton.wire.v1.StateHashResp
-	(*MoveOffer)(nil),       // 45: baton.wire.v1.MoveOffer
-	(*MoveAnswer)(nil),      // 46: baton.wire.v1.MoveAnswer
-	(*ConfirmReq)(nil),      // 47: baton.wire.v1.ConfirmReq
-	(*ConfirmResp)(nil),     // 48: baton.wire.v1.ConfirmResp
-	(*RenewReq)(nil),        // 49: baton.wire.v1.RenewReq
-	(*RenewResp)(nil),       // 50: baton.wire.v1.RenewResp
-	(*PromiseReq)(nil),      // 51: baton.wire.v1.PromiseReq
-	(*PromiseResp)(nil),     // 52: baton.wire.v1.PromiseResp
-	(*WhereReq)(nil),        // 53: baton.wire.v1.WhereReq
-	(*WhereResp)(nil),       // 54: baton.wire.v1.WhereResp
-	(*SucceedReq)(nil),      // 55: baton.wire.v1.SucceedReq
-	(*SucceedResp)(nil),     // 56: baton.wire.v1.SucceedResp
-	(*EnrolReq)(nil),        // 57: baton.wire.v1.EnrolReq
-	(*EnrolResp)(nil),       // 58: baton.wire.v1.EnrolResp
-	(*MarkerReq)(nil),       // 59: baton.wire.v1.MarkerReq
-	(*PeekReq)(nil),         // 60: baton.wire.v1.PeekReq
-	(*MarkerResp)(nil),      // 61: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 62: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 63: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 64: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 65: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 66: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 67: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 68: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 69: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 70: baton.wire.v1.CallReq
-	(*DetourReq)(nil),       // 71: baton.wire.v1.DetourReq
-	(*NodeCall)(nil),        // 72: baton.wire.v1.NodeCall
-	(*ExternalCaller)(nil),  // 73: baton.wire.v1.ExternalCaller
-	(*CallResp)(nil),        // 74: baton.wire.v1.CallResp
-	(Code)(0),               // 75: baton.wire.v1.Code
-	(*Command)(nil),         // 76: baton.wire.v1.Command
-	(*Result)(nil),          // 77: baton.wire.v1.Result
-	(*Migration)(nil),       // 78: baton.wire.v1.Migration
-	(*PlannedMove)(nil),     // 79: baton.wire.v1.PlannedMove
-	(*Endpoint)(nil),        // 80: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 81: baton.wire.v1.MoveIdle
-	(*AttemptRef)(nil),      // 82: baton.wire.v1.AttemptRef
-	(*Location)(nil),        // 83: baton.wire.v1.Location
-	(Permission)(0),         // 84: baton.wire.v1.Permission
-	(*Login)(nil),           // 85: baton.wire.v1.Login
-	(*BatchedPivot)(nil),    // 86: baton.wire.v1.BatchedPivot
-	(*Owner)(nil),           // 87: baton.wire.v1.Owner
-	(Reason)(0),             // 88: baton.wire.v1.Reason
-	(*Succession)(nil),      // 89: baton.wire.v1.Succession
-	(*ReadMarker)(nil),      // 90: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 91: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 92: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 93: baton.wire.v1.Grant
-	(*Reply)(nil),           // 94: baton.wire.v1.Reply
+	(*TunnelOpen)(nil),      // 2: baton.wire.v1.TunnelOpen
+	(*PeerFrame)(nil),       // 3: baton.wire.v1.PeerFrame
+	(*PeerCall)(nil),        // 4: baton.wire.v1.PeerCall
+	(*PeerAnswer)(nil),      // 5: baton.wire.v1.PeerAnswer
+	(*PeerCancel)(nil),      // 6: baton.wire.v1.PeerCancel
+	(*ProposeReq)(nil),      // 7: baton.wire.v1.ProposeReq
+	(*ProposeResp)(nil),     // 8: baton.wire.v1.ProposeResp
+	(*FindReq)(nil),         // 9: baton.wire.v1.FindReq
+	(*FindResp)(nil),        // 10: baton.wire.v1.FindResp
+	(*VotesReq)(nil),        // 11: baton.wire.v1.VotesReq
+	(*VotesResp)(nil),       // 12: baton.wire.v1.VotesResp
+	(*PledgeReq)(nil),       // 13: baton.wire.v1.PledgeReq
+	(*PledgeResp)(nil),      // 14: baton.wire.v1.PledgeResp
+	(*JoinReq)(nil),         // 15: baton.wire.v1.JoinReq
+	(*JoinResp)(nil),        // 16: baton.wire.v1.JoinResp
+	(*AddCellResp)(nil),     // 17: baton.wire.v1.AddCellResp
+	(*PrepareReq)(nil),      // 18: baton.wire.v1.PrepareReq
+	(*PrepareResp)(nil),     // 19: baton.wire.v1.PrepareResp
+	(*WarmReq)(nil),         // 20: baton.wire.v1.WarmReq
+	(*WarmResp)(nil),        // 21: baton.wire.v1.WarmResp
+	(*InviteReq)(nil),       // 22: baton.wire.v1.InviteReq
+	(*InviteResp)(nil),      // 23: baton.wire.v1.InviteResp
+	(*SendSessionReq)(nil),  // 24: baton.wire.v1.SendSessionReq
+	(*SendSessionResp)(nil), // 25: baton.wire.v1.SendSessionResp
+	(*TransferReq)(nil),     // 26: baton.wire.v1.TransferReq
+	(*TransferResp)(nil),    // 27: baton.wire.v1.TransferResp
+	(*OrderReq)(nil),        // 28: baton.wire.v1.OrderReq
+	(*OrderResp)(nil),       // 29: baton.wire.v1.OrderResp
+	(*MoveIdleReq)(nil),     // 30: baton.wire.v1.MoveIdleReq
+	(*MoveIdleResp)(nil),    // 31: baton.wire.v1.MoveIdleResp
+	(*WallClockReq)(nil),    // 32: baton.wire.v1.WallClockReq
+	(*WallClockResp)(nil),   // 33: baton.wire.v1.WallClockResp
+	(*AssignReq)(nil),       // 34: baton.wire.v1.AssignReq
+	(*LocateReq)(nil),       // 35: baton.wire.v1.LocateReq
+	(*LocateResp)(nil),      // 36: baton.wire.v1.LocateResp
+	(*LoginReq)(nil),        // 37: baton.wire.v1.LoginReq
+	(*LoginResp)(nil),       // 38: baton.wire.v1.LoginResp
+	(*ConnectionState)(nil), // 39: baton.wire.v1.ConnectionState
+	(*BatchedState)(nil),    // 40: baton.wire.v1.BatchedState
+	(*Connection)(nil),      // 41: baton.wire.v1.Connection
+	(*Cursor)(nil),          // 42: baton.wire.v1.Cursor
+	(*Transport)(nil),       // 43: baton.wire.v1.Transport
+	(*StateHashReq)(nil),    // 44: baton.wire.v1.StateHashReq
+	(*StateHashResp)(nil),   // 45: baton.wire.v1.StateHashResp
+	(*MoveOffer)(nil),       // 46: baton.wire.v1.MoveOffer
+	(*MoveAnswer)(nil),      // 47: baton.wire.v1.MoveAnswer
+	(*ConfirmReq)(nil),      // 48: baton.wire.v1.ConfirmReq
+	(*ConfirmResp)(nil),     // 49: baton.wire.v1.ConfirmResp
+	(*RenewReq)(nil),        // 50: baton.wire.v1.RenewReq
+	(*RenewResp)(nil),       // 51: baton.wire.v1.RenewResp
+	(*PromiseReq)(nil),      // 52: baton.wire.v1.PromiseReq
+	(*PromiseResp)(nil),     // 53: baton.wire.v1.PromiseResp
+	(*WhereReq)(nil),        // 54: baton.wire.v1.WhereReq
+	(*WhereResp)(nil),       // 55: baton.wire.v1.WhereResp
+	(*SucceedReq)(nil),      // 56: baton.wire.v1.SucceedReq
+	(*SucceedResp)(nil),     // 57: baton.wire.v1.SucceedResp
+	(*EnrolReq)(nil),        // 58: baton.wire.v1.EnrolReq
+	(*EnrolResp)(nil),       // 59: baton.wire.v1.EnrolResp
+	(*MarkerReq)(nil),       // 60: baton.wire.v1.MarkerReq
+	(*PeekReq)(nil),         // 61: baton.wire.v1.PeekReq
+	(*MarkerResp)(nil),      // 62: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 63: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 64: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 65: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 66: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 67: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 68: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 69: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 70: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 71: baton.wire.v1.CallReq
+	(*DetourReq)(nil),       // 72: baton.wire.v1.DetourReq
+	(*NodeCall)(nil),        // 73: baton.wire.v1.NodeCall
+	(*ExternalCaller)(nil),  // 74: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 75: baton.wire.v1.CallResp
+	(Code)(0),               // 76: baton.wire.v1.Code
+	(*Command)(nil),         // 77: baton.wire.v1.Command
+	(*Result)(nil),          // 78: baton.wire.v1.Result
+	(*Migration)(nil),       // 79: baton.wire.v1.Migration
+	(*PlannedMove)(nil),     // 80: baton.wire.v1.PlannedMove
+	(*Endpoint)(nil),        // 81: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 82: baton.wire.v1.MoveIdle
+	(*AttemptRef)(nil),      // 83: baton.wire.v1.AttemptRef
+	(*Location)(nil),        // 84: baton.wire.v1.Location
+	(Permission)(0),         // 85: baton.wire.v1.Permission
+	(*Login)(nil),           // 86: baton.wire.v1.Login
+	(*BatchedPivot)(nil),    // 87: baton.wire.v1.BatchedPivot
+	(*Owner)(nil),           // 88: baton.wire.v1.Owner
+	(Reason)(0),             // 89: baton.wire.v1.Reason
+	(*Succession)(nil),      // 90: baton.wire.v1.Succession
+	(*ReadMarker)(nil),      // 91: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 92: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 93: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 94: baton.wire.v1.Grant
+	(*Reply)(nil),           // 95: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	75, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
-	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
-	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
-	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	75, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	76, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	77, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	76, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
-	78, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	79, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
-	78, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	80, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	79, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
-	78, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	79, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
-	78, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
-	40, // 16: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	78, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	75, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	81, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	82, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
-	83, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
-	84, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
-	83, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
-	85, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
-	41, // 25: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
-	40, // 26: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
-	39, // 27: baton.wire.v1.ConnectionState.batch:type_name -> baton.wire.v1.BatchedState
-	86, // 28: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
-	42, // 29: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	87, // 30: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	87, // 31: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	88, // 32: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	76, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	4,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
+	5,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
+	6,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
+	76, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	77, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	78, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	77, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	79, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	80, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
+	79, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	81, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	80, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
+	79, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	80, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
+	79, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	41, // 16: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
+	79, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	76, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	82, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	83, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
+	84, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
+	85, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
+	84, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
+	86, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
+	42, // 25: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
+	41, // 26: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
+	40, // 27: baton.wire.v1.ConnectionState.batch:type_name -> baton.wire.v1.BatchedState
+	87, // 28: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
+	43, // 29: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
+	88, // 30: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	88, // 31: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	89, // 32: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
 	0,  // 33: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
-	45, // 34: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
-	46, // 35: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	75, // 36: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	75, // 37: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	89, // 38: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
-	90, // 39: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	77, // 40: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	65, // 41: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	91, // 42: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	92, // 43: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	92, // 44: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	72, // 45: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	72, // 46: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	70, // 47: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
-	73, // 48: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	84, // 49: baton.wire.v1.ExternalCaller.permission:type_name -> baton.wire.v1.Permission
-	93, // 50: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	94, // 51: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	94, // 52: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	46, // 34: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
+	47, // 35: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
+	76, // 36: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	76, // 37: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	90, // 38: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
+	91, // 39: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	78, // 40: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	66, // 41: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	92, // 42: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	93, // 43: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	93, // 44: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	73, // 45: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	73, // 46: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	71, // 47: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
+	74, // 48: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	85, // 49: baton.wire.v1.ExternalCaller.permission:type_name -> baton.wire.v1.Permission
+	94, // 50: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	95, // 51: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	95, // 52: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
 	53, // [53:53] is the sub-list for method output_type
 	53, // [53:53] is the sub-list for method input_type
 	53, // [53:53] is the sub-list for extension type_name
@@ -5313,19 +5366,19 @@ func file_wire_peer_proto_init() {
 	file_wire_client_proto_init()
 	file_wire_code_proto_init()
 	file_wire_log_proto_init()
-	file_wire_peer_proto_msgTypes[1].OneofWrappers = []any{
+	file_wire_peer_proto_msgTypes[2].OneofWrappers = []any{
 		(*PeerFrame_Call)(nil),
 		(*PeerFrame_Answer)(nil),
 		(*PeerFrame_Cancel)(nil),
 	}
-	file_wire_peer_proto_msgTypes[16].OneofWrappers = []any{}
+	file_wire_peer_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   74,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

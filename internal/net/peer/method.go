@@ -50,16 +50,14 @@ const (
 	SessionLane
 	// GatewayLane carries the requests of the HTTP API and the Redis port to other cells. They may wait for seconds.
 	GatewayLane
-	// TunnelLane carries the calls of package tunnel. They may wait for as long as a client is idle.
-	TunnelLane
 )
 
 // limit bounds the calls in flight on an inbound connection, and the total size of their bodies.
 type limit struct{ calls, bytes int }
 
 // laneLimits exceed the sums of a node's limits on the users of each lane, so that one user's slow requests cannot
-// fill a lane. TunnelLane has space for 32,768 tunnels. Config.CallsMax bounds ControlLane.
-var laneLimits = map[Lane]limit{SessionLane: {1 << 15, 512 << 20}, GatewayLane: {1 << 16, 512 << 20}, TunnelLane: {1 << 16, 512 << 20}}
+// fill a lane. Config.CallsMax bounds ControlLane.
+var laneLimits = map[Lane]limit{SessionLane: {1 << 15, 512 << 20}, GatewayLane: {1 << 16, 512 << 20}}
 
 // Register makes fn the handler of m in s, in place of any earlier handler.
 //

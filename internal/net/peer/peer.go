@@ -185,7 +185,7 @@ func (p *Peers) call(ctx context.Context, to route, method string, body []byte) 
 // Connect opens the connections that calls within a cell need to the node at addr, unless they are open. The errors are
 // those of Method.Call.
 func (p *Peers) Connect(ctx context.Context, addr string) error {
-	for _, lane := range []Lane{ControlLane, SessionLane, TunnelLane} {
+	for _, lane := range []Lane{ControlLane, SessionLane} {
 		if _, err := p.getConn(ctx, route{addr, lane}, "connect"); err != nil {
 			return err
 		}
@@ -292,15 +292,31 @@ func (p *Peers) dropSlot(slot *connSlot) {
 	}
 }
 
-// dial connects to addr and exchanges hellos.
+// dial opens a connection for calls.
 func (p *Peers) dial(addr string) (*clientConn, error) {
 	if p.cfg.TLS == nil {
 		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "no certificate is configured to call other nodes with")
 	}
+	conn, ours, theirs, err := p.greet(addr, p.cfg.TLS)
+	if err != nil {
+		return nil, err
+	}
+	return newClientConn(p, addr, conn, ours.ClusterId, theirs), nil
+}
+
+// Dial returns a connection for the protocol alpn to a node of this cluster, which must call Accept. The caller closes it.
+func (p *Peers) Dial(addr, alpn string) (rpcnet.SecureConn, error) {
+	conf := p.cfg.TLS.Clone()
+	conf.NextProtos = []string{alpn}
+	conn, _, _, err := p.greet(addr, conf)
+	return conn, err
+}
+
+// greet connects to addr and exchanges hellos.
+func (p *Peers) greet(addr string, conf *tls.Config) (conn rpcnet.SecureConn, ours, theirs *wire.PeerHello, err error) {
 	ctx, cancel := context.WithTimeout(p.ctx, p.cfg.DialTimeout)
 	defer cancel()
-	var ours, theirs *wire.PeerHello
-	conn, err := dialSecure(ctx, p.cfg.Network, p.cfg.Guard, p.cfg.TLS, addr, func(c net.Conn) (err error) {
+	conn, err = dialSecure(ctx, p.cfg.Network, p.cfg.Guard, conf, addr, func(c net.Conn) (err error) {
 		ours = p.newHello()
 		if theirs, err = exchangeHellos(c, ours); err != nil {
 			return err
@@ -310,10 +326,7 @@ func (p *Peers) dial(addr string) (*clientConn, error) {
 		}
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return newClientConn(p, addr, conn, ours.ClusterId, theirs), nil
+	return conn, ours, theirs, err
 }
 
 // dialSecure connects to addr, completes the TLS handshake and calls greet, all before the

@@ -51,13 +51,11 @@ func (p *Peers) Serve(c net.Conn) {
 
 // serve is Serve for a caller with the given certificate role and name.
 func (p *Peers) serve(c net.Conn, role, name string) {
-	_ = c.SetDeadline(env.DeadlineAfter(p.cfg.DialTimeout))
 	theirs, err := p.acceptHello(c)
 	if err != nil {
 		p.cfg.Log.Warn("a peer was refused", "remote", c.RemoteAddr(), "role", role, "name", name, "err", err)
 		return
 	}
-	_ = c.SetDeadline(time.Time{})
 	from := Caller{Node: theirs.Node, Role: role, Name: name}
 	s := &serverConn{
 		peers: p, conn: c, theirs: theirs,
@@ -69,9 +67,19 @@ func (p *Peers) serve(c net.Conn, role, name string) {
 	s.run()
 }
 
+// Accept is the other end of Dial. Call checkCluster before each use of c, because a node that is still joining learns its
+// cluster's id later.
+func (p *Peers) Accept(c rpcnet.SecureConn) (from Caller, checkCluster func() error, err error) {
+	theirs, err := p.acceptHello(c)
+	role, name := p.cfg.Identify(c.ConnectionState())
+	return Caller{Node: theirs.GetNode(), Role: role, Name: name}, func() error { return p.checkCluster(theirs.GetClusterId()) }, err
+}
+
 // acceptHello reads the peer's hello and responds with ours, which carries the
 // error if the peer is rejected.
 func (p *Peers) acceptHello(c net.Conn) (*wire.PeerHello, error) {
+	_ = c.SetDeadline(env.DeadlineAfter(p.cfg.DialTimeout))
+	defer func() { _ = c.SetDeadline(time.Time{}) }()
 	theirs, err := readHello(c)
 	if err != nil {
 		return nil, err

@@ -1,153 +1,151 @@
 // Package tunnel carries a relayed stream through the management port, for a node that cannot reach the user port of a
 // session's owner (P11).
 //
-// A tunnel is a series of calls between nodes, on a connection that stays open, so it also works if a firewall admits no
-// new connections. Each direction has one call in flight, which keeps the bytes in order and bounds what either end holds.
-// If the two nodes cannot reach each other at all, a third node passes the calls on. The leader is a good choice, because
-// each node that has sessions is linked with it.
+// A tunnel is one channel of a connection that carries nothing else. The connection stays open, so it also works if a
+// firewall admits no new connections. If the two nodes cannot reach each other at all, a third node passes the bytes on.
+// The leader is a good choice, because each node that has sessions is linked with it.
 //
-// No call is repeated: after an error the tunnel ends, and its client attaches again.
+// A tunnel begins with a wire.TunnelOpen, which the owner confirms with one byte. After an error the tunnel ends, and its
+// client attaches again.
 package tunnel
 
 import (
-	"cmp"
 	"context"
 	"io"
-	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
 const (
-	// chunkBytes bounds the bytes in one call.
-	chunkBytes = 256 << 10
-	// readWithin is how soon the relaying node must ask for more bytes. Otherwise the tunnel ends. That is also
-	// how a tunnel ends whose last byte has been read.
-	readWithin = 10 * time.Second
+	// openTimeout bounds the wait for the owner in Open.
+	openTimeout = time.Second
+	// directTimeout replaces it for the direct attempt if there is a third node to try. The connection is already open.
+	directTimeout = 300 * time.Millisecond
+	// openBytesMax bounds a wire.TunnelOpen.
+	openBytesMax = 1 << 10
+	// channelsMax allows for 32,768 open tunnels from one node to another.
+	channelsMax = 48 << 10
+	// silenceMax is long, because a firewall may admit no other connection. TCP notices a lost machine sooner.
+	silenceMax = 20 * time.Second
 )
 
-// message is the request and the response of all calls.
-type message struct {
-	// PassTo, in a request, is the management address of the owner if the receiver is only to pass the call on.
-	PassTo string `json:"pass_to,omitempty"`
-	// From, in a request that was passed on, is the name of the relaying node.
-	From   string `json:"from,omitempty"`
-	Tunnel uint64 `json:"tunnel,omitempty"`
-	Data   []byte `json:"data,omitempty"`
-	// End is true after the last byte. Data is then empty.
-	End bool `json:"end,omitempty"`
+// Tunnels opens a node's tunnels, and serves those of other nodes. It is safe for concurrent use.
+type Tunnels struct {
+	ctx      context.Context
+	peers    *peer.Peers
+	clock    env.Clock
+	workers  *sync.WaitGroup
+	userPort atomic.Pointer[rpcnet.Server]
+
+	mu    sync.Mutex
+	links map[string]*link // by management address
 }
 
-type method = peer.Method[message, message]
-
-// The relaying node makes all calls. A read waits until the owner has bytes, and a write until the owner takes them.
-var (
-	methodOpen  = method{Name: "tunnel.open", ServedBy: peer.AnyNode, Lane: peer.TunnelLane}
-	methodRead  = method{Name: "tunnel.read", ServedBy: peer.AnyNode, Lane: peer.TunnelLane}
-	methodWrite = method{Name: "tunnel.write", ServedBy: peer.AnyNode, Lane: peer.TunnelLane}
-)
-
-var errEnded = wire.Errorf(wire.Code_UNAVAILABLE, "the tunnel has ended")
-
-// Server accepts the tunnels of other nodes, and passes on those to third nodes.
-type Server struct {
-	ctx   context.Context
-	serve ServeFunc
-	peers *peer.Peers
-	clock env.Clock
-
-	mu   sync.Mutex
-	open map[uint64]*ownerEnd
+// link is the connection to one node, or its dial.
+type link struct {
+	ready chan struct{} // closed once conn or err is set
+	conn  *channels.Conn
+	err   error
 }
 
-// ServeFunc serves the stream of a tunnel until it ends; see rpcnet.Server.ServeTunnel. It is called on a new goroutine.
-type ServeFunc func(conn rpcnet.MuxConn, stream rpcnet.MuxStream, from string)
-
-// NewServer returns a Server whose tunnels end with ctx at the latest.
-func NewServer(ctx context.Context, serve ServeFunc, peers *peer.Peers, clock env.Clock) *Server {
-	return &Server{ctx: ctx, serve: serve, peers: peers, clock: clock, open: map[uint64]*ownerEnd{}}
+// New returns Tunnels whose own connections end with ctx. workers counts their goroutines.
+func New(ctx context.Context, peers *peer.Peers, clock env.Clock, workers *sync.WaitGroup) *Tunnels {
+	return &Tunnels{ctx: ctx, peers: peers, clock: clock, workers: workers, links: map[string]*link{}}
 }
 
-// RegisterPeerCalls adds the calls of tunnels to services.
-func (s *Server) RegisterPeerCalls(services *peer.Services) {
-	s.register(services, methodOpen, s.serveOpen)
-	s.register(services, methodRead, s.serveRead)
-	s.register(services, methodWrite, s.serveWrite)
-}
-
-// register makes serve the handler of those calls of m that are meant for this node.
-func (s *Server) register(services *peer.Services, m method, serve func(context.Context, message) (message, error)) {
-	m.Register(services, func(ctx context.Context, req message) (message, error) {
-		caller := peer.CallerOf(ctx)
-		if caller.Role != rpcnet.RelayRole { // the owner believes what a relay says about its client
-			return message{}, wire.Errorf(wire.Code_NOT_AUTHORISED, "only a node's certificate may relay")
-		}
-		req.From = cmp.Or(req.From, caller.Name)
-		if owner := req.PassTo; owner != "" {
-			req.PassTo = ""
-			return m.Call(ctx, s.peers, owner, req)
-		}
-		return serve(ctx, req)
-	})
-}
-
-func (s *Server) serveOpen(_ context.Context, req message) (message, error) {
-	id := rand.Uint64() // a late call for a tunnel of this node's former process must find none
-	end := newOwnerEnd(s.ctx, req.From)
-	end.awaitRead(s.clock)
-	s.mu.Lock()
-	s.open[id] = end
-	s.mu.Unlock()
-	context.AfterFunc(end.ctx, func() {
-		end.stopAwaitingRead()
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.open, id)
-	})
-	go s.serve(ownerConn{end}, end, req.From)
-	return message{Tunnel: id}, nil
-}
-
-// find returns the tunnel that a request names.
-func (s *Server) find(req message) (*ownerEnd, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	end := s.open[req.Tunnel]
-	if end == nil || end.from != req.From {
-		return nil, errEnded
+// Open opens a tunnel to the node whose management port is at addr (host:port). If that node does not respond, and via is
+// not empty, it tries again through the node whose management port is at via. The caller must end the stream.
+func (t *Tunnels) Open(ctx context.Context, addr, via string) (rpcnet.MuxStream, error) {
+	if via == "" {
+		return t.open(ctx, addr, &wire.TunnelOpen{}, openTimeout)
 	}
-	return end, nil
+	if stream, err := t.open(ctx, addr, &wire.TunnelOpen{}, directTimeout); err == nil {
+		return stream, nil
+	}
+	return t.open(ctx, via, &wire.TunnelOpen{PassTo: addr}, openTimeout)
 }
 
-func (s *Server) serveRead(ctx context.Context, req message) (message, error) {
-	end, err := s.find(req)
+func (t *Tunnels) open(ctx context.Context, addr string, req *wire.TunnelOpen, timeout time.Duration) (rpcnet.MuxStream, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	frame, err := rpcnet.AppendFrame(nil, req, openBytesMax)
 	if err != nil {
-		return message{}, err
+		return nil, err
 	}
-	end.stopAwaitingRead()
-	defer context.AfterFunc(ctx, end.abort)()
-	data, err := end.out.receive(end.ctx, nil)
-	end.awaitRead(s.clock)
-	if err == io.EOF {
-		return message{End: true}, nil
+	conn, err := t.connTo(ctx, addr)
+	if err != nil {
+		return nil, err
 	}
-	return message{Data: data}, err
+	stream, err := conn.OpenStream()
+	if err != nil {
+		return nil, err
+	}
+	keep := context.AfterFunc(ctx, func() { stream.CancelWrite(0) })
+	t.workers.Go(func() { _, _ = stream.Write(frame) }) // on a stalled connection, it may outlast ctx
+	if _, err := io.ReadFull(stream, make([]byte, 1)); err != nil || !keep() {
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%s has not accepted a tunnel", addr)
+	}
+	return stream, nil
 }
 
-func (s *Server) serveWrite(ctx context.Context, req message) (message, error) {
-	end, err := s.find(req)
+// Connect opens the connection to the management port at addr, unless it is open.
+func (t *Tunnels) Connect(ctx context.Context, addr string) error {
+	_, err := t.connTo(ctx, addr)
+	return err
+}
+
+// connTo returns the connection to addr. If ctx ends first, the dial goes on for later callers.
+func (t *Tunnels) connTo(ctx context.Context, addr string) (*channels.Conn, error) {
+	t.mu.Lock()
+	l := t.links[addr]
+	if l == nil {
+		l = &link{ready: make(chan struct{})}
+		t.links[addr] = l
+		t.workers.Go(func() { t.runLink(l, addr) })
+	}
+	t.mu.Unlock()
+	select {
+	case <-l.ready:
+		return l.conn, l.err
+	case <-ctx.Done():
+		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "gave up connecting to %s", addr)
+	}
+}
+
+// runLink dials, and forgets l when the dial has failed or the connection has ended.
+func (t *Tunnels) runLink(l *link, addr string) {
+	defer func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.links, addr)
+	}()
+	c, err := t.peers.Dial(addr, rpcnet.ALPNRelay)
 	if err != nil {
-		return message{}, err
+		l.err = err
+		close(l.ready)
+		return
 	}
-	if req.End {
-		end.in.close()
-		return message{}, nil
+	l.conn = channels.Client(t.lineOver(c))
+	close(l.ready)
+	select {
+	case <-l.conn.Context().Done():
+	case <-t.ctx.Done():
+		_ = l.conn.CloseWithError(0, "")
 	}
-	defer context.AfterFunc(ctx, end.abort)()
-	return message{}, end.in.send(end.ctx, req.Data)
+}
+
+// lineOver returns the arguments for either end of the channels of c.
+func (t *Tunnels) lineOver(c rpcnet.SecureConn) (channels.Line, channels.Config) {
+	return channels.NewLine(c, c.NetConn(), t.workers), channels.Config{
+		Clock: t.clock, Workers: t.workers, Remote: c.RemoteAddr(), TLS: c.ConnectionState(),
+		ChannelsMax: channelsMax, SilenceMax: silenceMax, PingEvery: silenceMax / 4,
+		HasLeader: func() bool { return true }, // a relay has no other node to choose
+	}
 }
