@@ -57,13 +57,13 @@ func TestStepIsOneCommandAndWaitIsTwo(t *testing.T) {
 			f.s.Leave()
 			f.AdvanceWithPolls(time.Minute)
 			f.Advance(day - time.Minute)
-		}, "Write Write Detach Claim Write"},
+		}, "Write Write Detach Write"},
 		"a wait in a session that sleeps": {wait, func(f *workflow) {
 			f.s.Leave()
 			f.AdvanceWithPolls(time.Minute)
 			putToSleep(f.t, f.Cluster, "s", 1)
 			f.Advance(day - time.Minute)
-		}, "Write Write Detach Sleep Assign Claim Write"},
+		}, "Write Write Detach Sleep Assign Write"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			code := func(f *workflow, t *handlers.TaskCtx) error {

@@ -49,22 +49,13 @@ func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
 // The caller must make sure that the replica r has applied all commands that the owner has proposed for the session
 // (F2).
 func ResumeInherited(r *Reader, c *wire.Attach) (res *wire.Result, number uint64) {
-	s := r.Header(c.GetSession())
-	if s == nil || checkOwner(r, s, c) != wire.Code_OK {
-		return nil, 0
-	}
-	if s.Migration != 0 || r.IsSourceOfBatch(s.Owner) { // a target's pivot may end the epoch at any moment
+	s := findSettledSession(r, c)
+	if s == nil {
 		return nil, 0
 	}
 	i := slices.IndexFunc(s.Attachments, func(a state.Attachment) bool { return a.Client == string(c.GetClient()) })
 	if i < 0 || !wire.IsInherited(s.Attachments[i].Number) || checkClient(r, s, c) != wire.Code_OK {
 		return nil, 0
 	}
-	return &wire.Result{
-		Position: r.Position(),
-		Before:   s.Change,
-		After:    s.Change,
-		Epoch:    s.Epoch,
-		Row:      r.Describe(s),
-	}, s.Attachments[i].Number
+	return unloggedResult(r, s), s.Attachments[i].Number
 }

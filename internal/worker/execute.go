@@ -238,9 +238,7 @@ func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error))
 	w.cfg.Log.Propose(cmds, func(res []*wire.Result, err error) {
 		w.shedder.log.Pass(place)
 		w.progress.endProposal(w.cfg.Clock.Now(), err == nil)
-		if err == nil {
-			w.lastResults.record(cmds, res)
-		}
+		w.lastResults.record(cmds, res, err)
 		done(res, err)
 	})
 }

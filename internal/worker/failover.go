@@ -2,9 +2,6 @@ package worker
 
 import (
 	"slices"
-	"sync/atomic"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -15,28 +12,6 @@ import (
 // attachment, and the session is activated from the local replica, so an idle session costs no command. Until a client
 // has returned, the activation does not count it as attached. Clients that stay away are detached when the time for
 // reconnects has passed, or when a new client may need their places. See F1 to F3 in DESIGN.md.
-
-// lastResults remembers for each session the log index of the last result that this worker has received. Once the local
-// replica has applied that index, it has all of the worker's answered commands for the session. Sessions are hashed to
-// a fixed number of slots, so a value may be too high, which is safe, and nothing has to be deleted.
-type lastResults [4096]atomic.Uint64
-
-func (l *lastResults) of(session string) *atomic.Uint64 {
-	return &l[xxhash.Sum64String(session)%uint64(len(l))]
-}
-
-// record raises the slot of a session to the log index of a proposal's last result. The commands of one proposal
-// concern at most one session.
-func (l *lastResults) record(cmds []*wire.Command, res []*wire.Result) {
-	session := cmds[0].GetWrite().GetSession()
-	if session == "" {
-		session = cmds[0].Session()
-	}
-	last, index := l.of(session), res[len(res)-1].GetPosition()>>store.PositionBits
-	for old := last.Load(); old < index && !last.CompareAndSwap(old, index); {
-		old = last.Load()
-	}
-}
 
 // resumeInherited lets a client continue after a failover without a commit. If the client is still attached in the log,
 // it checks the Attach command against the local replica, and returns the result that the log would give. It returns
@@ -49,7 +24,7 @@ func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Re
 	}
 	var number uint64
 	w.cfg.View(func(st *store.Reader) {
-		if st.Index() >= w.lastResults.of(s.id).Load() {
+		if w.lastResults.areIn(st, s.id) {
 			res, number = store.ResumeInherited(st, c)
 		}
 	})

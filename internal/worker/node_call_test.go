@@ -8,7 +8,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -164,25 +163,6 @@ func TestNodeQueryAtStoppingOwner(t *testing.T) {
 			}
 			wantOutcomes(t, <-done, wire.Code_RETRY)
 		})
-	}
-}
-
-// TestNodeQueryOfInactiveSession: the query waits for the local state machine, and activates nothing.
-func TestNodeQueryOfInactiveSession(t *testing.T) {
-	w := newWorld(t, "a")
-	c, wk := w.open("a", "s", false), w.workers["a"]
-	c.ok(c.write("incr", "n"), "1")
-	c.hangUp()
-	rig.ShortTimeout.Eventually(t, "the session leaves memory", func() bool { return wk.Sessions() == 0 })
-	var awaited uint64
-	wk.cfg.WaitApplied = func(ctx context.Context, index uint64) error {
-		awaited = index
-		return w.replicas["a"].WaitApplied(ctx, index)
-	}
-	w.log.Hold(func(c *wire.Command) bool { return c.GetClaim() != nil })
-	wantOutcomes(t, <-w.sendFromNode("a", "a", queryOfN()), wire.Code_OK, "1")
-	if last := w.row("s").GetChange() >> store.PositionBits; awaited < last {
-		t.Errorf("the query waited for entry %d, but the row changed in entry %d", awaited, last)
 	}
 }
 

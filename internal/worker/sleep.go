@@ -45,6 +45,7 @@ func (z *sleeper) run() {
 		sleepAfter := cfg.Tuning.SleepAfter(cfg.SleepAfter)
 		if sleepAfter == 0 { // never, until the setting changes
 			z.marks = nil
+			z.w.isShortOfMemory.Store(false)
 			pause = sleepEarlyAfter
 			continue
 		}
@@ -54,7 +55,10 @@ func (z *sleeper) run() {
 		isDue := now >= swept+every
 		cfg.View(func(st *store.Reader) {
 			z.marks = append(z.marks, positionMark{now, st.Position()})
-			if used, limit := st.ByteBudget(); used > limit/100*sleepEarlyPercent {
+			used, limit := st.ByteBudget()
+			isShort := used > limit/100*sleepEarlyPercent
+			z.w.isShortOfMemory.Store(isShort)
+			if isShort {
 				after = min(after, sleepEarlyAfter)
 				isDue = true
 			}

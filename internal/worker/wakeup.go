@@ -12,7 +12,7 @@ import (
 )
 
 // A session without clients is active only while it has work: an alarm that is due soon, a task
-// that has lost its runner, a message, or a node's call.
+// that has lost its runner, a message, or a node's call or query.
 
 const (
 	// alarmsEvery is how often the worker searches the local replica for sessions whose alarms are due soon.
@@ -24,8 +24,8 @@ const (
 	alarmAhead = time.Second
 	// activationsAtOnce bounds the sessions that one search for due alarms activates.
 	activationsAtOnce = 4096
-	// activeLinger is how long a session stays active after a message or a node's call, so that the
-	// next call needs no log entry to activate it.
+	// activeLinger is how long a session stays active after a message or a node's request, so that the
+	// next one need not activate it again.
 	activeLinger = 5 * time.Second
 )
 
@@ -199,6 +199,7 @@ func (s *session) deactivateIfIdle() {
 	if listeners := len(s.queues); listeners > 0 {
 		s.renewForListeners()
 	} else if !working && !s.hasAlarmDueSoon() && !s.w.isAfterDelay() {
+		s.w.idleLabels.keep(s.act)
 		s.deactivate(wire.Code_NOT_ATTACHED, why)
 		return
 	}
@@ -233,6 +234,7 @@ func activateOp(sum store.Summary) op {
 			}
 			return []*wire.Command{{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: s.id, Epoch: sum.Epoch, Owner: sum.Owner}}}}
 		},
+		local: (*session).claimLocally,
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
 				s.beginEpoch(res[0], live.State{})

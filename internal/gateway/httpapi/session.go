@@ -156,11 +156,13 @@ func (x *exchange) authorizeOpen() (o backend.SessionOptions, page ingress.Admis
 	return o, page, err
 }
 
-// withSession runs use. If there is no session and the request has the parameter open, it opens the
-// session and runs use again. It opens no generated id.
+// mayOpen reports whether the request opens its session if there is none. No request opens a generated id.
+func (x *exchange) mayOpen() bool { return x.open && !wire.IsTypedID(x.session) }
+
+// withSession runs use. If there is no session and the request may open it, it does so and runs use again.
 func (x *exchange) withSession(use func() error) error {
 	err := use()
-	if !x.open || !isGone(err) || wire.IsTypedID(x.session) {
+	if !isGone(err) || !x.mayOpen() {
 		return err
 	}
 	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &ingress.Admission{Token: x.who.token}, nil)
@@ -196,9 +198,12 @@ func (x *exchange) serveQuery() error {
 // call runs a method that may write, and sets the header Idempotent-Replayed.
 func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 	req := backend.Request{Session: x.session, Method: method, Payload: payload, Key: x.key, Caller: x.who.external()}
+	req.WillOpen = x.mayOpen()
 	var resp backend.Response
 	err := x.withSession(func() (err error) {
-		if resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req); x.open && resp.MayHaveRun && isGone(err) {
+		resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req)
+		req.WillOpen = false
+		if x.open && resp.MayHaveRun && isGone(err) {
 			return wire.Errorf(
 				wire.Code_CLIENT_GONE,
 				"the session has ended, and it is not known whether the call took effect before that: send calls with an Idempotency-Key",

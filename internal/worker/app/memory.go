@@ -46,8 +46,7 @@ func (r *run) itemBytesFor(c *conn) *uint64 {
 }
 
 // Release tells the apps to free what they keep in memory for a session. The worker calls it when the session's
-// activation has ended, because a later activation cannot use that memory. hasEnded is set if the session no longer
-// exists.
+// activation has ended. hasEnded is set if the session no longer exists.
 func (p *Pool) Release(session string, epoch uint64, hasEnded bool) {
 	reason := "released"
 	if hasEnded {

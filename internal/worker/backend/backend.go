@@ -34,6 +34,7 @@ type Worker interface {
 type Router interface {
 	Find(ctx context.Context, session string) (*wire.Location, error)
 	FindInLog(ctx context.Context, session string) (*wire.Location, error)
+	LocalLocation(session string) *wire.Location
 	Forget(session string)
 	CloseUnowned(ctx context.Context, session string, epoch uint64) error
 	IsOfUnknownType(session string) bool

@@ -93,6 +93,9 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 	if err := wire.CheckSessionID(session); err != nil {
 		return Response{}, err
 	}
+	if req.WillOpen && c.cfg.Router.LocalLocation(session).GetGone() == wire.Code_UNKNOWN_SESSION {
+		return Response{}, wire.Errorf(wire.Code_UNKNOWN_SESSION, "this node does not know session %q", session)
+	}
 	// The payload is copied because the sender may still use it after ctx has ended.
 	payload := bytes.Clone(req.Payload)
 	var firstSeq uint64

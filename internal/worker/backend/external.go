@@ -21,6 +21,9 @@ type Request struct {
 	// back end with an API token, the code that builds the Request must check that the token covers the session's id
 	// and permits calls.
 	Caller *wire.ExternalCaller
+	// WillOpen lets a call fail with UNKNOWN_SESSION as soon as the local replica lacks the session, without a question
+	// to the leader. Set it only if that error is followed by an Open, which finds out whether the session exists.
+	WillOpen bool
 }
 
 // Response is the outcome of a Request.

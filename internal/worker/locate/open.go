@@ -65,6 +65,10 @@ func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bo
 		return &wire.Result{Code: wire.Code_REVOKED}, nil
 	}
 	res, err := r.proposeOpen(ctx, o, forwarded)
+	if o.GetBy() == store.OpenedByNode && res.GetRow().GetOwner().GetWorker() == r.cfg.Self().GetWorker() {
+		// The next call looks for the session in the local replica. If the wait fails, that call asks the leader.
+		_ = r.cfg.AwaitApplied(ctx, res.GetPosition()>>store.PositionBits)
+	}
 	if version := res.GetRecordVersion(); version != 0 && r.cfg.Cells != nil {
 		r.cfg.Cells.AwaitAnnounced(ctx, version)
 	}

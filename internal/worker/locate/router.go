@@ -49,6 +49,7 @@ type Config struct {
 	// Propose commits commands in this cell's log, and returns their results. It fails if ctx ends first.
 	Propose func(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
 	// AwaitApplied returns when the local replica has applied the log entry with the given index, or when ctx ends.
+	// It is quick only for commands whose commit the leader announces; see store.FollowersAwait.
 	AwaitApplied func(ctx context.Context, index uint64) error
 	// Assign has the leader assign an owner to a session that has none.
 	Assign func(ctx context.Context, session string) (*wire.Location, error)
