@@ -104,6 +104,9 @@ func closedUntilUS(tx *state.Tx, openDeadlineUS uint64) uint64 {
 // session. It allows 64 idempotency keys.
 const closeKeyBytesMax = 64 * wire.RecordOverheadBytes
 
+// missingKeyBytesMax is that bound for all of its requests to close sessions that do not exist.
+const missingKeyBytesMax = 16 << 20
+
 // applyBindClose ties the idempotency key of a request to close a session to the session that had the id at the first
 // attempt, which is identified by its first epoch. A retry of the request gets that first epoch in res.Epoch, and so
 // cannot close a later session with the same id.
@@ -116,11 +119,11 @@ func applyBindClose(tx *state.Tx, c *wire.BindClose, res *wire.Result) {
 		res.Code = wire.Code_OTHER_CELL
 	case bound != nil:
 		res.Duplicate, res.Epoch = true, bound.FirstEpoch
-	case firstEpoch == 0 && (used >= wire.BackendShareBytes || tx.WouldExceedBudget(wire.RecordOverheadBytes)):
+	case firstEpoch == 0 && (used >= missingKeyBytesMax || tx.WouldExceedBudgets(wire.RecordOverheadBytes, wire.RecordOverheadBytes)):
 		// There is nothing to close, so the lack of a record is no reason to refuse.
 	case firstEpoch != 0 && used >= closeKeyBytesMax:
 		res.Code = wire.Code_TOO_MANY_KEYS
-	// The byte budget does not refuse this record, so that a full cluster can be emptied (S9).
+	// No budget refuses this record, so that a full cluster can be emptied (S9).
 	default:
 		tx.RecordReply(id, firstEpoch, k, nil, false)
 		res.Epoch = firstEpoch

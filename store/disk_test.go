@@ -51,7 +51,7 @@ func TestDeletionOverdrawsForItsRecord(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")
 	h.open("other", "w1")
-	h.useUpBudget(0)
+	h.setDiskBudget(h.s.RowBytes())
 	deletion := func(session, caller string, key, replyBytes int) *wire.Command {
 		return with(h.keyedCmd(session, caller, fmt.Sprint(key), ""), func(c *wire.Command) {
 			c.GetWrite().Changes = []*wire.Change{del("k")}
@@ -78,7 +78,7 @@ func TestDeletionOverdrawsForItsRecord(t *testing.T) {
 	}
 	h.ok(deletion("s", "bob", 0, 1))
 	h.tick(2 * uint64(wire.RecordLife.Microseconds()))
-	h.useUpBudget(0)
+	h.setDiskBudget(h.s.RowBytes())
 	h.ok(deletion("s", "ada", 0, replyBytes))
 }
 
@@ -119,7 +119,7 @@ func TestStripData(t *testing.T) {
 func TestCancellationsAndClosesPassTheBudget(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")
-	h.useUpBudget(0)
+	h.setDiskBudget(h.s.RowBytes())
 	call := func(key string, edit func(*wire.Write)) *wire.Command {
 		return with(h.keyedCmd("s", "ada", key, ""), func(c *wire.Command) { edit(c.GetWrite()) })
 	}
@@ -133,4 +133,8 @@ func TestCancellationsAndClosesPassTheBudget(t *testing.T) {
 	h.ok(call("cancel", cancel))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, call("set", set))
 	h.ok(call("close", changeAndClose))
+}
+
+func (h *harness) setDiskBudget(bytes uint64) {
+	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: bytes}}})
 }

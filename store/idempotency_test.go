@@ -106,7 +106,43 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 	h.ok(h.keyedCmd("s", "ada", "new", "x"))
 }
 
-// Records outlast their session, so a user could otherwise fill the byte budget with one session at a time.
+// One token calls one session, with replies of 2 KiB. The byte budget is that of nodes with 512 MiB, and would hold fewer
+// than two thirds of the replies. With -short, all sizes are a tenth.
+func TestRecordsOfATokenTakeAQuarterOfTheDisk(t *testing.T) {
+	const replyBytes = 2 << 10
+	calls, byteBudget := 96_000, uint64(128<<20)
+	if testing.Short() {
+		calls, byteBudget = calls/10, byteBudget/10
+	}
+	h := newHarness(t)
+	h.attached()
+	h.ok(limitsCmd(byteBudget))
+	h.setDiskBudget(4 * uint64(calls) * (replyBytes + wire.RecordOverheadBytes))
+	call := func(token string, key int, want wire.Code) {
+		t.Helper()
+		c, caller := h.nodeCallCmd("s"), &wire.ExternalCaller{Credential: token, Backend: true}
+		c.GetWrite().GetNode().Record = wire.NewKeyedCall("s", &wire.NodeCall{Key: fmt.Sprint(key), Caller: caller})
+		c.GetWrite().Reply.Payload = make([]byte, replyBytes)
+		h.index++
+		if res, _ := h.s.Apply(h.index, &wire.Entry{TimeUs: h.time, Commands: h.onCurrentState([]*wire.Command{c})}); res[0].Code != want {
+			t.Fatalf("call %d of %s: %v, want %v", key, token, res[0].Code, want)
+		}
+	}
+	for key := range calls {
+		call("shop", key, wire.Code_OK)
+	}
+	if used, _ := h.s.ByteBudget(); used > 4*replyBytes {
+		t.Errorf("%d bytes count as memory", used)
+	}
+	call("shop", calls, wire.Code_TOO_MANY_KEYS)
+	call("shop", 0, wire.Code_OK) // a retry
+	call("mail", calls, wire.Code_OK)
+	h.time += 2 * state.RecordLifeUS
+	call("mail", 0, wire.Code_OK)
+	call("shop", calls, wire.Code_OK)
+}
+
+// Records outlast their session, so a user could otherwise fill the disk budget with one session at a time.
 func TestQuotaBoundsRecordsOfClosedSessions(t *testing.T) {
 	h := newHarness(t)
 	h.ok(

@@ -39,7 +39,7 @@ func (w *twin) bindClose(c *wire.BindClose) *wire.Result {
 			return &wire.Result{Duplicate: true, Epoch: v.FirstEpoch}
 		}
 	}
-	if c.FirstEpoch != 0 || !w.lacksSpace(128) {
+	if c.FirstEpoch != 0 || w.cluster.BytesUsed+128 <= w.cluster.DiskBudget {
 		w.remember(
 			&wire.SessionRow{Id: c.Session, FirstEpoch: c.FirstEpoch},
 			&wire.Write{Origin: fromNode(&wire.NodeOrigin{Record: c.Key}), Reply: &wire.Reply{}},

@@ -133,7 +133,9 @@ func (w *twin) account() {
 		w.cluster.BytesUsed += uint64(len(m.Payload) + 1024)
 	}
 	for _, v := range w.records {
-		w.cluster.BytesUsed += twinRecordBytes(&wire.Reply{Message: v.Message, Payload: v.Payload})
+		size := twinRecordBytes(&wire.Reply{Message: v.Message, Payload: v.Payload})
+		w.cluster.BytesUsed += size
+		w.cluster.ColdBytes += size
 	}
 	for _, c := range w.closed {
 		w.cluster.BytesUsed += uint64(len(c.Session) + len(c.Nonce) + 64)
@@ -899,10 +901,10 @@ func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, de
 	for _, m := range c.Sends {
 		used += uint64(len(m.Payload) + 1024)
 	}
+	warm := used - w.cluster.ColdBytes
 	if node.GetRecord() != nil {
 		used += twinRecordBytes(c.Reply)
 	}
-	warm := used - w.cluster.ColdBytes
 	over := used > old.BytesUsed && used > w.cluster.DiskBudget || warm > old.BytesUsed-old.ColdBytes && warm > w.cluster.ByteBudget
 	if c.GetHook().GetUpgrade() { // it may exceed the budgets by 4 KiB, and has no quota
 		if over && used > old.BytesUsed+4096 {

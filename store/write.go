@@ -240,12 +240,12 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 	for _, m := range c.GetSends() {
 		sent += state.MessageCharge(m)
 	}
-	switch {
+	switch record := state.RecordCharge(c.GetReply()); {
 	case c.GetHook().GetUpgrade():
 		if grown+sent > upgradeAllowance && tx.WouldExceedBudgets(grown+sent, p.itemBytes) {
 			return wire.Code_BUDGET_EXCEEDED
 		}
-	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+state.RecordCharge(c.GetReply()), p.itemBytes):
+	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+record, p.itemBytes+record):
 		return wire.Code_BUDGET_EXCEEDED
 	case isDeletion(c), c.GetNode().GetRefused():
 	case s.Closing && sent == 0: // the session frees its space only after the close hooks of its streams

@@ -168,7 +168,7 @@ const (
 	Code_BLOCKING_CALL Code = 370 // a handler that writes made a call that waits for another handler
 	// Idempotency keys.
 	Code_IDEMPOTENCY_KEY_REUSED Code = 380 // the key was used with another method or input
-	Code_TOO_MANY_KEYS          Code = 381 // the credential's share of the session's idempotency records is full
+	Code_TOO_MANY_KEYS          Code = 381 // the credential's share of the idempotency records is full
 	// Apps.
 	Code_NO_APP      Code = 400 // no connected app serves the session's type
 	Code_APP_CRASHED Code = 401 // app after app was lost while it ran the request

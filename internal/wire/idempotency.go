@@ -16,11 +16,11 @@ const (
 	RecordLife = 10 * time.Minute
 	// RecordOverheadBytes is charged for each record besides its reply.
 	RecordOverheadBytes = 128
-	// BackendShareBytes and ClientShareBytes are the bytes of one credential's records in a session
-	// at which its new keys are refused. The last record may exceed the share, so that no call is
-	// refused for the size of its reply.
-	BackendShareBytes = 16 << 20
-	ClientShareBytes  = 1 << 20
+	// ClientShareBytes is the size of one user's records in a session at which its new keys are
+	// refused. The last record may exceed the share, so that no call is refused for the size of its reply.
+	ClientShareBytes = 1 << 20
+	// BackendOverdraftBytes bounds the records that an API token's deletions store beyond the budgets.
+	BackendOverdraftBytes = 16 << 20
 )
 
 // NewKeyedCall returns the hashes of a call that has an idempotency key. The hashes that separate
@@ -61,10 +61,10 @@ func NonceOfKey(session string, caller *ExternalCaller, key string) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, k.KeyHigh), k.KeyLow)
 }
 
-// ShareBytes returns the size of the share that the call's credential has in a session.
-func (k *KeyedCall) ShareBytes() int {
+// OverdraftBytes returns how many bytes of records the deletions of the call's credential may store beyond the budgets.
+func (k *KeyedCall) OverdraftBytes() int {
 	if IsShareOfBackend(k.GetShare()) {
-		return BackendShareBytes
+		return BackendOverdraftBytes
 	}
 	return ClientShareBytes
 }

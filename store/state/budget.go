@@ -10,7 +10,8 @@ import (
 
 // A cell has two limits on its data. The disk budget bounds all rows and the Redis keys. The byte budget bounds only
 // the part that nodes may hold in memory. The bytes that count against the disk budget alone are called cold: sleeping
-// sessions, the items of collections, and the sessions that a handoff to another cell or a restore holds temporarily.
+// sessions, the items of collections, idempotency records, and the sessions that a handoff to another cell or a restore
+// holds temporarily.
 
 var (
 	coldInSessions    = coldSum(100, (*Session).coldBytes)
@@ -37,7 +38,7 @@ func (s *Session) coldBytes() int {
 }
 
 func (r *Reader) coldBytes() uint64 {
-	n := coldInSessions.Get(r, nil)[0] + coldInRestores.Get(r, nil)[0]
+	n := coldInSessions.Get(r, nil)[0] + coldInRestores.Get(r, nil)[0] + allRecords.Get(r, nil)[1]
 	if r.cell != nil {
 		n += coldInExported.Get(r, nil)[0] + coldInStaged.Get(r, nil)[0] + coldInStagedItems.Get(r, nil)[0]
 	}
@@ -51,7 +52,7 @@ func (r *Reader) RowBytes() uint64 { return r.tables.Reader().Bytes() }
 func (r *Reader) allBytes() uint64 { return r.RowBytes() + r.keyspace.UsedBytes() }
 
 // ByteBudget returns the usage and the limit of the byte budget, which bounds the data that nodes may hold in memory.
-// The usage includes the keys of Redis clients, but neither sleeping sessions nor the items of collections.
+// The usage includes the keys of Redis clients, but no sleeping sessions, items of collections or idempotency records.
 func (r *Reader) ByteBudget() (used, limit uint64) {
 	return r.allBytes() - r.coldBytes(), r.cluster.GetByteBudget()
 }

@@ -117,18 +117,18 @@ func recordKey(k table.Key, session string, scope, high, low uint64) table.Key {
 
 func (v *Record) charge() int { return len(v.Message) + len(v.Payload) + wire.RecordOverheadBytes }
 
-// RecordCharge returns the bytes that an idempotency record with the given reply counts against the byte budget.
+// RecordCharge returns the bytes that an idempotency record with the given reply counts against the disk budget.
 func RecordCharge(reply *wire.Reply) int {
 	return (&Record{Message: reply.GetMessage(), Payload: reply.GetPayload()}).charge()
 }
 
 // AllowsOverdraft reports whether the idempotency record of a call that deletes data may be stored although it exceeds
 // a budget. Otherwise a full cluster could not free space. The record must be small, and all such records of one caller
-// together may take at most k.ShareBytes.
+// together may take at most k.OverdraftBytes.
 func (r *Reader) AllowsOverdraft(k *wire.KeyedCall, reply *wire.Reply) bool {
 	charge := RecordCharge(reply)
 	used := int(overdraftOfCaller.Get(r, table.NewKey().Uint(k.GetShare()))[0])
-	return charge <= wire.OverdraftRecordBytesMax && used+charge <= k.ShareBytes()
+	return charge <= wire.OverdraftRecordBytesMax && used+charge <= k.OverdraftBytes()
 }
 
 // RecordReply stores the reply to a call as an idempotency record, which expires after RecordLifeUS. The session is
@@ -155,12 +155,19 @@ func (r *Reader) ShareBytes(firstEpoch, share uint64) int {
 	return int(recordsOfShare.Get(r, table.NewKey().Uint(firstEpoch).Uint(share))[0])
 }
 
-// isShareFull reports whether the caller of k may store no further idempotency records. That is so if its records have
-// reached their limit in the session that firstEpoch identifies, or the caller's quota over all sessions.
+// isShareFull reports whether the caller of k may store no further idempotency records. That is so if its records in all
+// sessions have reached a quarter of the disk budget, or its quota. A caller that is no back end also has a limit in the
+// session that firstEpoch identifies.
 func (r *Reader) isShareFull(firstEpoch uint64, k *wire.KeyedCall) bool {
-	quota := r.quotaOfShare(k.GetShare()).GetBytes()
-	return r.ShareBytes(firstEpoch, k.GetShare()) >= k.ShareBytes() ||
-		quota > 0 && uint64(recordsOfCaller.Get(r, table.NewKey().Uint(k.GetShare()))[0]) >= max(quota, wire.ClientShareBytes)
+	share := k.GetShare()
+	if !wire.IsShareOfBackend(share) && r.ShareBytes(firstEpoch, share) >= wire.ClientShareBytes {
+		return true
+	}
+	limit := r.cluster.GetDiskBudget() / 4
+	if quota := r.quotaOfShare(share).GetBytes(); quota > 0 {
+		limit = min(limit, quota)
+	}
+	return uint64(recordsOfCaller.Get(r, table.NewKey().Uint(share))[0]) >= max(limit, wire.ClientShareBytes)
 }
 
 // quotaOfShare returns the quota that applies to a caller, or nil if there is none. share is the hash of the caller's
@@ -205,7 +212,7 @@ func (r *Reader) LookUpKey(session string, firstEpoch uint64, k *wire.KeyedCall)
 	}
 }
 
-// IdempotencyRecords returns the number of idempotency records, and the bytes that they count against the byte budget.
+// IdempotencyRecords returns the number of idempotency records, and the bytes that they count against the disk budget.
 func (r *Reader) IdempotencyRecords() (count int, bytes uint64) {
 	n := allRecords.Get(r, nil)
 	return int(n[0]), uint64(n[1])

@@ -70,7 +70,7 @@ var (
 	)
 
 	metricRecords     = newMetricDesc("idempotency_records", "Idempotency records in the cluster, as this node has applied it.")
-	metricRecordBytes = newMetricDesc("idempotency_record_bytes", "Bytes that idempotency records count against the byte budget.")
+	metricRecordBytes = newMetricDesc("idempotency_record_bytes", "Bytes that idempotency records count against the disk budget.")
 	metricReplays     = newMetricDesc("idempotency_replays_total", "Repeated calls that this node, as the owner, answered from a record.")
 	metricKeyRefusals = newMetricDesc(
 		"idempotency_refusals_total",
