@@ -5,7 +5,7 @@
 # NAME.needs lists what a suite cannot install; see test/soak.sh.
 
 SOAK      := soak-go race-others soak-sim mutants soak-jepsen soak-sdk soak-web soak-operations test-disk soak-install
-LONG_RUNS := test-capacity test-endurance
+LONG_RUNS := test-capacity test-replies test-endurance
 
 .PHONY: soak
 soak: ## before a release: the long suites, or SOAK="soak-sim mutants"; 2.5 hours
@@ -63,6 +63,9 @@ soak-install: test-install test-helm ## the release's packages and its Helm char
 
 test-capacity.minutes = 120
 test-capacity.needs = linux
+
+test-replies.minutes = 20
+test-replies.needs = linux
 
 test-endurance.minutes = 100
 test-endurance.needs = linux node npm

@@ -4,6 +4,7 @@
 //
 //	make test-capacity
 //	go run ./test/capacity -sessions 100000 -large 2
+//	go run ./test/capacity -replies 15m
 //
 // It starts nodes by running itself with a command of baton.
 package main
@@ -27,6 +28,7 @@ type options struct {
 	sessions, large int
 	memoryMiB       int
 	dir             string
+	replies         time.Duration
 }
 
 func main() {
@@ -38,6 +40,7 @@ func main() {
 	flag.IntVar(&o.large, "large", 10, "sessions of 100 MB")
 	flag.IntVar(&o.memoryMiB, "memory", 512, "the limit of each process, in MiB; 0: none")
 	flag.StringVar(&o.dir, "dir", "", "the directory for the nodes' files, which then stay (default: a temporary one)")
+	flag.DurationVar(&o.replies, "replies", 0, "instead, make 500 calls a second with replies of 2 KiB for this long")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithTimeout(ctx, timeLimit)
@@ -77,6 +80,9 @@ func run(ctx context.Context, o options) (err error) {
 		{"an empty node joins under load, and another leaves", t.replaceNode},
 		{"verify --deep", t.verify},
 		{"restore a backup into a new cluster", t.restore},
+	}
+	if o.replies > 0 {
+		steps = []step{{"start three nodes", t.startForReplies}, {"call with idempotency keys", t.callSteadily}}
 	}
 	for _, s := range steps {
 		logf("== %s", s.name)

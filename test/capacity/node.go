@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"strconv"
 
@@ -28,6 +30,14 @@ func runBaton() {
 		return item, err
 	})
 	mux.Handle("set", func(tx *handlers.Tx, value []byte) ([]byte, error) { return nil, tx.Put("value", value) })
+	mux.Handle("reply", func(tx *handlers.Tx, _ []byte) ([]byte, error) {
+		n, err := tx.Incr("n", 1)
+		if err != nil {
+			return nil, err
+		}
+		text := base64.StdEncoding.EncodeToString(random(replyBytes, tx.Session(), int(n)))
+		return json.Marshal(text[:replyBytes-len(`""`)])
+	})
 	mux.HandleRead("fill", func(_ *handlers.View, numbers []byte) ([]byte, error) {
 		var from, to int
 		if _, err := fmt.Sscan(string(numbers), &from, &to); err != nil {

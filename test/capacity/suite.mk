@@ -3,3 +3,7 @@ CAPACITY ?=
 .PHONY: test-capacity
 test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 MB, through kills, a new node and a restore; Linux, one or two hours and up to 50 GB
 	$(GO) run ./test/capacity $(CAPACITY)
+
+.PHONY: test-replies
+test-replies: ## three nodes of 512 MiB serve 500 calls a second with idempotency keys and replies of 2 KiB; Linux, 15 minutes
+	$(GO) run ./test/capacity -replies 15m

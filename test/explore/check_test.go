@@ -21,6 +21,11 @@ func (w *world) Check(s *state) string {
 	if s.bad != 0 {
 		return badWords[s.bad]
 	}
+	for i := range w.nodes {
+		if wrong := w.checkLocalClaim(s, i); wrong != "" {
+			return wrong
+		}
+	}
 	f := w.b.facts(s.head)
 	if f.row == 0 {
 		for i := range f.moves {

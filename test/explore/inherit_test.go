@@ -49,14 +49,15 @@ func (w *world) failOver(s *state) {
 	}
 }
 
-type resumeKey struct {
-	tables uint32
-	attach cmd
+// localCommand is a command that a node tries on its own tables.
+type localCommand struct {
+	tables  uint32
+	command cmd
 }
 
 // resume returns the slot of an Attach that the tables n answer without the log, or an empty slot.
 func (b *book) resume(n uint32, attach cmd) slot {
-	return b.resumes.get(resumeKey{n, attach}, func() slot {
+	return b.resumes.get(localCommand{n, attach}, func() slot {
 		res, number := store.ResumeInherited(b.rebuild(n).Reader, b.command(attach).GetAttach())
 		if res == nil {
 			return slot{}
@@ -69,9 +70,7 @@ func (b *book) resume(n uint32, attach cmd) slot {
 // resume lets a client go on with its inherited attachment, and reports whether it may.
 func (w *world) resume(s *state, i uint8, o op) bool {
 	n := &s.n[i]
-	lags := w.b.facts(n.view).index < n.lastResult && !w.drops("the replica has the last result")
-	holdsLease := n.lease == n.inc || w.b.facts(s.head).valid(i, n.inc)
-	if w.inherits == 0 || lags || !holdsLease || o.epoch <= n.givenUp || n.act != 0 && w.row(n).epoch != o.epoch {
+	if w.inherits == 0 || !w.trustsReplica(s, i) || o.epoch <= n.givenUp || n.act != 0 && w.row(n).epoch != o.epoch {
 		return false
 	}
 	n.grp = w.b.resume(n.view, cmd{kind: kAttach, node: i, inc: n.inc, epoch: o.epoch, client: o.client})

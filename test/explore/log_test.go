@@ -186,7 +186,8 @@ type book struct {
 	props   table[prop]
 	answers table[answer]
 	steps   memo[bookKey, applied]
-	resumes memo[resumeKey, slot]
+	resumes memo[localCommand, slot]
+	claims  memo[localCommand, bool]
 	digests memo[uint16, uint64]
 
 	mu   sync.RWMutex

@@ -258,10 +258,11 @@ func (w *world) settle(s *state, i uint8) {
 	p, a := w.b.props.at(uint32(n.grp.prop)), w.b.answers.at(uint32(n.grp.ans))
 	asked := n.grp.prop
 	n.grp = slot{}
-	if w.inherits > 0 {
-		n.lastResult = max(n.lastResult, a.a.after>>1)
-	}
 	code := wire.Code(a.a.code)
+	n.lastResult = max(n.lastResult, a.a.after>>1)
+	if code == wire.Code_SESSION_CLOSED { // the answer to a repeated Close names no change
+		n.lastResult = w.b.facts(s.head).index
+	}
 	switch p.a.kind {
 	case kWrite:
 		w.wrote(s, i, p.a, a.a, asked)
@@ -493,6 +494,11 @@ func (s *state) addStray(p uint16) {
 // tidy drops what can have no effect any more, so that states which differ in
 // nothing else are one.
 func (w *world) tidy(s *state) {
+	for i := range w.nodes {
+		if n := &s.n[i]; n.lastResult != 0 && n.lastResult <= w.b.facts(n.view).index {
+			n.lastResult = 0
+		}
+	}
 	f := w.b.facts(s.head)
 	for j := 0; j < len(s.stray); {
 		if s.stray[j] != 0 && w.spent(w.b.props.at(uint32(s.stray[j])), f) {

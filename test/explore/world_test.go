@@ -101,7 +101,7 @@ type node struct {
 	up, inc,
 	stale,
 	next, // attachment numbers given out
-	lastResult, // log index of the last change that it was told of
+	lastResult, // log index of the last change that it was told of; 0 once its view has that
 	givenUp, // the last epoch whose inherited clients had their time
 	frozen, // migration
 	ho, hoMig, hoWarm, hoTries,

@@ -113,11 +113,15 @@ func (h *httpLoad) count(update func(*httpCounts)) {
 // run keeps journals under load until ctx ends, and returns when all operations have ended.
 func (h *httpLoad) run(ctx context.Context) {
 	var wg sync.WaitGroup
-	for slot := range journalSlots {
+	for slot := range journalSlots + quietSlots {
+		runJournal := h.runJournal
+		if slot >= journalSlots {
+			runJournal = h.runQuietJournal
+		}
 		wg.Go(func() {
 			rng := rand.New(rand.NewPCG(h.seed, uint64(2<<20+slot)))
 			for g := 0; ctx.Err() == nil; g++ {
-				h.runJournal(ctx, fmt.Sprintf("%s%d-%d", journalPrefix, slot, g), rng)
+				runJournal(ctx, fmt.Sprintf("%s%d-%d", journalPrefix, slot, g), rng)
 			}
 		})
 	}
@@ -134,9 +138,21 @@ func (h *httpLoad) liveJournals() []*journal {
 
 func forkRand(rng *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(rng.Uint64(), rng.Uint64())) }
 
+func (h *httpLoad) newJournal(id string, rng *rand.Rand) *journal {
+	return &journal{load: h, id: id, reader: eventReader{client: h.callers[rng.IntN(len(h.callers))], session: id}}
+}
+
+// addJournal makes an open journal one of the sessions under load, and has it judged in the end.
+func (h *httpLoad) addJournal(j *journal) {
+	h.journalsMu.Lock()
+	h.journals = append(h.journals, j)
+	h.journalsMu.Unlock()
+	h.setLive(j.id, true)
+}
+
 // runJournal opens a journal, and keeps it under load for journalLife.
 func (h *httpLoad) runJournal(ctx context.Context, id string, rng *rand.Rand) {
-	j := &journal{load: h, id: id, reader: eventReader{client: h.callers[rng.IntN(len(h.callers))], session: id}}
+	j := h.newJournal(id, rng)
 	open := httpRequest{method: http.MethodPut, path: id, body: fmt.Sprintf(`{"ttl_s":%.0f}`, lifeTTL.Seconds())}
 	resp, err := j.send(ctx, open, 0, forkRand(rng))
 	if err != nil {
@@ -147,10 +163,7 @@ func (h *httpLoad) runJournal(ctx context.Context, id string, rng *rand.Rand) {
 		pause(ctx, time.Second)
 		return
 	}
-	h.journalsMu.Lock()
-	h.journals = append(h.journals, j)
-	h.journalsMu.Unlock()
-	h.setLive(id, true)
+	h.addJournal(j)
 	defer h.setLive(id, false)
 	ctx, cancel := context.WithTimeout(ctx, journalLife)
 	defer cancel()

@@ -22,6 +22,17 @@ var sessionMutants = []Mutant{
 		},
 	},
 	{
+		Name:      "stale-replica",
+		Invariant: "P4",
+		Fault:     "an owner activates a session from a replica that lacks its last write",
+		Package:   "test/sim",
+		Test:      "TestQueryAtAnOwnerWhoseReplicaLags",
+		Nemesis:   "disk-stall,app-deploy",
+		Edits: []Edit{
+			{"internal/worker/local_claim.go", "if w.lastResults.areIn(st, s.id) && !mayHaveExpired(", "if !mayHaveExpired("},
+		},
+	},
+	{
 		Name:      "stale-owner",
 		Invariant: "P1",
 		Fault:     "epoch, incarnation and previous seq are not checked",

@@ -27,17 +27,13 @@ func (g grade) sleepy() grade {
 }
 
 // visit attaches to a session now and then, bumps, and leaves, so that the session sleeps in between. A node's query
-// may wake it first.
+// may wake it first. Another may follow the visit at once, when the owner's replica may still lack the bump.
 func (c *client) visit(secret []byte, l *ledger) {
 	c.run(func(rng *rand.Rand) {
 		for c.pause(rng, 6*shortSleep) {
 			ctx, cancel := context.WithTimeout(c.ctx, callTime)
-			if node := c.w.machines[rng.IntN(machinesCount)].running(); node != nil && rng.IntN(3) == 0 {
-				floor := l.floor()
-				if count, err := node.Query(ctx, l.id, "count", nil); err == nil {
-					n, _ := strconv.ParseInt(string(count), 10, 64)
-					l.read(floor, n, node.Name(), "a node's query")
-				}
+			if rng.IntN(2) == 0 {
+				c.readAtNode(ctx, rng, l)
 			}
 			if s, err := c.c.Resume(ctx, l.id, secret); err == nil {
 				l.issue()
@@ -49,9 +45,25 @@ func (c *client) visit(secret []byte, l *ledger) {
 				}
 				_ = s.Detach(ctx) // the client has left in any case
 			}
+			if rng.IntN(2) == 0 {
+				c.readAtNode(ctx, rng, l)
+			}
 			cancel()
 		}
 	})
+}
+
+// readAtNode queries a session's count and items through a random node.
+func (c *client) readAtNode(ctx context.Context, rng *rand.Rand, l *ledger) {
+	node := c.w.machines[rng.IntN(machinesCount)].running()
+	if node == nil {
+		return
+	}
+	floor := l.floor()
+	if count, err := node.Query(ctx, l.id, "count with items", nil); err == nil {
+		n, _ := strconv.ParseInt(string(count), 10, 64)
+		l.read(floor, n, node.Name(), "a node's query")
+	}
 }
 
 // sleepProbes records the hooks and handlers that have run, as "what session".
