@@ -207,32 +207,83 @@ test('calls with one id in one step have their own parts and keys, also after a 
   assert.deepEqual([c.keys[1], new Set(c.keys).size], [c.keys[2], 2])
 })
 
-test('an interrupted call that the AI SDK refuses to run again may have taken effect', async () => {
-  const c = startChat()
-  const stop = barrier()
-  const look = tool({ inputSchema: z.object({ at: z.string().transform(Date.parse) }), execute: stop })
-  c.respond = options => streamText({ ...options, tools: { look } })
-  await c.send('q', [[{ tool: 'look', input: { at: '2026-01-01' } }], ['b']])
-  await stop.reached
+/** Starts a chat whose tool has a schema for `at`, and never ends its first `hangs` runs. `inputs` has each run's `at`. */
+function startChatWithSchema(at, hangs) {
+  const c = Object.assign(startChat(), { inputs: [], stops: Array.from({ length: hangs }, barrier) })
+  function execute(input, options) {
+    c.inputs.push(input.at)
+    return c.stops[c.keys.push(idempotencyKeyOf(options)) - 1]?.() ?? 'done'
+  }
+  const look = tool({ inputSchema: z.object({ at }), execute })
+  c.respond = options => streamText({ ...options, tools: { look, pay: look } })
+  return c
+}
+
+const toDate = z.string().transform(text => new Date(text))
+
+for (const [name, schema, at, tool = 'look'] of [
+  ['makes a Date', toDate, '2026-01-01'],
+  ['makes a Date, after an approval', toDate, '2026-01-01', 'pay'],
+  ['multiplies', z.number().transform(euros => euros * 100), 5],
+  ['has a random default', z.number().default(Math.random), undefined],
+  ['shortens a large input', z.string().transform(text => text.length), '.'.repeat(1_100_000)],
+]) {
+  test(`an interrupted tool runs again with its key and input if its schema ${name}`, async () => {
+    const c = startChatWithSchema(schema, 2)
+    await c.send('q', [[{ tool, input: { at } }], ['b']])
+    if (tool === 'pay') {
+      await c.answered
+      const [, { id }] = await c.messages()
+      await c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call1', approved: true }] })
+      c.answered = c.session.runTasks()
+    }
+    for (const stop of c.stops) {
+      await Promise.race([stop.reached, c.answered])
+      c.answered = c.crash()
+    }
+    await c.answered
+    assert.deepEqual([c.keys, c.inputs], [Array(3).fill(c.keys[0]), Array(3).fill(c.inputs[0])])
+    assert.deepEqual(c.prompts.slice(1), [['q', tool, 'done']])
+  })
+}
+
+async function continueAnswer(c) {
+  const [, { id }] = await c.messages()
+  await c.session.call('continue', { id, seen: c.session.state.length })
+  await c.session.runTasks()
+}
+
+test('the model is not asked while an interrupted tool cannot run again', async () => {
+  let factor = 100
+  const schema = z.number().transform(n => n * factor)
+  const c = startChatWithSchema(schema, 1)
+  await c.send('q', [[{ tool: 'look', input: { at: 5 } }], ['b']])
+  await c.stops[0].reached
+  factor = 1000
   await c.crash()
-  assert.deepEqual(c.prompts.slice(1), [['q', 'look', 'The tool was interrupted. It may have taken effect.']])
+  await continueAnswer(c)
+  assert.match(c.session.state.error, /^A tool was interrupted/)
+  assert.deepEqual([c.prompts.length, c.inputs], [1, [500]])
+  factor = 100
+  await continueAnswer(c)
+  assert.deepEqual(
+    [await c.lines(), c.keys],
+    [
+      ['q', '|<look done>|b'],
+      [c.keys[0], c.keys[0]],
+    ],
+  )
 })
 
-test("the model's repetition of an interrupted call has its key, and no other call has", async () => {
-  const c = startChat()
-  const stops = [barrier(), barrier()]
-  const look = tool({
-    inputSchema: z.object({ at: z.string().transform(text => new Date(text)), note: z.string() }),
-    execute: (_, options) => (c.keys.push(idempotencyKeyOf(options)) === 1 ? stops[0]() : 'done'),
-  })
-  c.respond = options => streamText({ ...options, tools: { look } })
-  const note = 'n'.repeat(1_100_000) // is stored as a file
-  const [same, other] = ['2026-01-01', '2026-01-02'].map(at => ({ tool: 'look', input: { at, note } }))
-  await c.send('q', [[same], [other], [same], [same], [stops[1]], [same], ['b']])
-  await stops[0].reached
-  void c.crash()
-  await stops[1].reached
-  await c.crash()
+test("the model's repetition of a stopped call has its key, and no other call has", async () => {
+  const c = startChatWithSchema(z.string(), 1)
+  const large = 'n'.repeat(1_100_000) // is stored as a file
+  const [same, other] = [large, 'other'].map(at => ({ tool: 'look', input: { at } }))
+  await c.send('q', [[same], [other], [same], [same], ['a'], [same], ['b']])
+  await c.stops[0].reached
+  await c.session.call('stop')
+  await continueAnswer(c)
+  await continueAnswer(c)
   const firstUses = c.keys.map(key => c.keys.indexOf(key))
   assert.deepEqual(firstUses, [0, 1, 0, 3, 4])
 })
@@ -296,7 +347,7 @@ const routes = {
 }
 
 /** Crashes a route while two tools run. One of them then fails. It resolves to the chat, and the messages that the callback has got. */
-async function crashInTools(route, own) {
+async function crashInTools(route, own, error = null) {
   const c = startChat()
   const stop = barrier()
   const ends = []
@@ -309,7 +360,10 @@ async function crashInTools(route, own) {
   await c.send('q', [[{ tool: 'look' }, { tool: 'look', input: { fails: true } }], ['b']])
   await stop.reached
   await c.crash()
-  assert.deepEqual([c.session.state.error, c.prompts.length, c.keys.slice(2)], [null, 2, c.keys.slice(0, 2)])
+  assert.deepEqual(
+    [c.session.state.error, c.prompts.length, c.keys.slice(2)],
+    [error, error ? 1 : 2, c.keys.slice(0, 2)],
+  )
   return { c, ends }
 }
 
@@ -327,9 +381,9 @@ test('a route with onEnd survives a crash in a tool', async t => {
   }
 })
 
-test('if a route hides the results of resumed tools, the model learns that they may have taken effect', async () => {
-  const { c } = await crashInTools(routes.onEnd, { experimental_transform: [], onToolExecutionEnd() {} })
-  assert.match(c.prompts.at(-1).at(-1), /^The tool was interrupted.*The tool was interrupted/)
+test('if a route hides the results of resumed tools, the answer fails', async () => {
+  const error = 'A tool was interrupted, and cannot run again. It may have taken effect.'
+  await crashInTools(routes.onEnd, { experimental_transform: [], onToolExecutionEnd() {} }, error)
 })
 
 /** Starts a chat whose state lists the outcome and the input tokens of each end. A step has 7. */

@@ -71,10 +71,14 @@ export type CallChunk = ChunkOf<'tool-input-available'> & {
 /** With `to`, discards the answer's chunks from that index on. `open` has the tool calls that are then open again. */
 type Reset = { type: 'reset-step'; to?: number; open?: readonly OpenCall[] }
 
+/** The input of a tool call before the tool's schema has changed it. */
+export type RawInput = HasFiles & { type: 'tool-raw-input'; toolCallId: string; inputSchemaInput: unknown }
+
 export type Chunk = HasFiles &
   (
     | Exclude<UIMessageChunk, { type: 'tool-input-available' | 'reset-step' | 'start' | 'finish' }>
     | CallChunk
+    | RawInput
     | Reset
     | (ChunkOf<'start'> & { isRetry?: true })
     /** `undo` takes the end of a failed answer back, for a retry. */

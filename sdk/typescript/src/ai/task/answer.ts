@@ -10,8 +10,8 @@ import {
 } from 'ai'
 import { AppError, type TaskContext } from '../../index.js'
 import { abandon, isWaiting, keyOf, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
-import { type CallChunk, type Chunk, type Entry, isResult } from '../chunks.js'
-import { withAllFiles } from '../files.js'
+import { type Chunk, type Entry, isResult } from '../chunks.js'
+import { type HasFiles, withAllFiles } from '../files.js'
 import { readPiece } from '../session/files.js'
 import { readTail } from '../session/history.js'
 import type { collections, state } from '../session/schema.js'
@@ -19,6 +19,7 @@ import { BrokenResponseError, failedText, isNetworkError, toPermanent, Transient
 import { type Material, reserveMaterial, type StoredMessage } from './material.js'
 import { type ExecutionEnd, Pass, type Resumption } from './pass.js'
 import { approveInterrupted, readMessage, repeatCalls } from './prompt.js'
+import { findRawInputs, restoreInputs } from './raw-input.js'
 import { Recorder } from './recorder.js'
 import {
   countRewinds,
@@ -45,6 +46,8 @@ export interface Turn {
   abortSignal: AbortSignal
   /** The condition that ends the model's loop of tool calls. Set only if `defineChat` was given the option `stopWhen`. */
   stopWhen?: StopCondition<any, any>
+  /** Restores the inputs of the tool calls that resume, if their schemas transform them. */
+  onStart(event: { messages: ModelMessage[]; tools: any }): Promise<void>
   /**
    * Notes which tools have no `execute` function, and so run in the browser. When an answer resumes after a crash, this
    * callback also blocks the next model call if the answer should end first, as when `stopWhen` is met.
@@ -219,6 +222,11 @@ class Attempt {
       if (resumption.calls.length === 0 && !(await resumption.mayAskModel())) break
       const pass = await this.#runPass(resumption)
       if (!pass.isPaused) return this.#finish(pass.error)
+      if (this.#openCalls().some(call => call.started))
+        throw new AppError(
+          'tool_interrupted',
+          'A tool was interrupted, and cannot run again. It may have taken effect.',
+        )
     }
     await this.recorder.save([{ type: 'finish', finishReason: 'tool-calls' }])
     return this.#finish(null)
@@ -253,9 +261,11 @@ class Attempt {
       calls: open
         .filter(runs)
         .map(call => ({ ...call, key: keyOf(this.entry.id, call.at, this.recorder.chunks[call.at]!) })),
-      lost: await this.#readLostCalls(),
+      lost: await this.#readInputs(findLostCalls(this.recorder.chunks)),
+      // The model could repeat an interrupted call in other words, and so with another key.
       mayAskModel: async () =>
-        !this.#openCalls().some(isWaiting) && !(await this.#budget.isSpent(ownChunks(this.recorder.chunks), steps)),
+        !this.#openCalls().some(call => call.started || isWaiting(call)) &&
+        !(await this.#budget.isSpent(ownChunks(this.recorder.chunks), steps)),
       hasPrelude: kept.chunks.length > 0,
       isInStep: kept.isInStep,
       echoes: partsOfTools(kept.chunks),
@@ -271,9 +281,11 @@ class Attempt {
     try {
       task.signal.throwIfAborted()
       const messages = await this.#readMessages(resumption.calls)
+      const raws = await this.#readInputs(findRawInputs(recorder.chunks, resumption.calls))
       const turn: Turn = {
         messages: await convertToModelMessages(messages, { tools: options.tools, ignoreIncompleteToolCalls: true }),
         abortSignal: pass.signal,
+        onStart: event => restoreInputs(raws, event.messages, event.tools),
         onStepStart: pass.onStepStart,
         onToolExecutionStart: pass.onToolExecutionStart,
         onToolExecutionEnd: pass.onToolExecutionEnd,
@@ -306,9 +318,9 @@ class Attempt {
     }
   }
 
-  async #readLostCalls(): Promise<CallChunk[]> {
+  async #readInputs<T extends HasFiles>(chunks: readonly T[]): Promise<T[]> {
     try {
-      return await withAllFiles(findLostCalls(this.recorder.chunks), (id, index) => readPiece(this.task, id, index))
+      return await withAllFiles(chunks, (id, index) => readPiece(this.task, id, index))
     } catch (cause) {
       throw new TransientError('the input of a tool call was not read', { cause })
     }

@@ -1,7 +1,8 @@
 import type { LanguageModelUsage, ToolSet } from 'ai'
-import { abandon, type OpenCall } from '../calls.js'
+import type { OpenCall } from '../calls.js'
 import { type CallChunk, type Chunk, throughJSON } from '../chunks.js'
 import { BrokenResponseError, isNetworkError } from './failures.js'
+import { toRawInput } from './raw-input.js'
 import type { Recorder } from './recorder.js'
 import { type Execution, StepCalls } from './step-calls.js'
 
@@ -17,7 +18,7 @@ export interface Resumption {
    * or denies them before it calls the model. `key` is a call's idempotency key.
    */
   calls: readonly (OpenCall & { key: string })[]
-  /** The interrupted tool calls that have not run again, and that the model may repeat. */
+  /** The tool calls that a stop has interrupted, and that the model may repeat. */
   lost: readonly CallChunk[]
   /** Reports whether the model should be called once the resumed tool calls have finished. */
   mayAskModel(): Promise<boolean>
@@ -83,7 +84,6 @@ export class Pass {
   #isDecided: boolean
   #isInPrelude = true
   #hasSteps = false
-  #hasLostCall = false
   #isReading = false
   #drainCheck: NodeJS.Immediate | undefined
 
@@ -185,8 +185,7 @@ export class Pass {
       else if (this.#calls.runs(end.toolOutput.toolCallId)) await this.recorder.add(this.#calls.rewrite(toResult(end)))
       this.signal.throwIfAborted()
     }
-    const lost = this.resumption.calls.filter(call => this.#calls.runs(call.id))
-    await this.recorder.save(abandon(lost.map(call => ({ ...call, started: true }))))
+    await this.recorder.save()
     this.#pause()
     return true
   }
@@ -244,13 +243,12 @@ export class Pass {
     if (chunk.type === 'tool-input-available' && calls.some(call => call.id === chunk.toolCallId)) return undefined
     const echo = echoes.length > 0 ? echoes.indexOf(JSON.stringify(chunk)) : -1
     if (echo >= 0) return void echoes.splice(echo, 1)
-    // The AI SDK validates a resumed tool call again, and may refuse it. If the tool had already started, tell the
-    // model that it may have taken effect.
+    // The AI SDK validates a resumed tool call again, and may refuse it. If the tool had already started, the call
+    // stays open, because it may have taken effect.
     const isRefusal =
       chunk.type === 'tool-output-denied' || (chunk.type === 'tool-output-error' && !this.#calls.runs(chunk.toolCallId))
-    const lost = calls.filter(call => isRefusal && call.started && call.id === chunk.toolCallId)
-    this.#hasLostCall ||= lost.length > 0
-    return this.#calls.rewrite(abandon(lost)[0] ?? chunk)
+    if (isRefusal && calls.some(call => call.started && call.id === chunk.toolCallId)) return undefined
+    return this.#calls.rewrite(chunk)
   }
 
   #checkWhenDrained(): void {
@@ -282,6 +280,10 @@ export class Pass {
     this.#checkHiddenError()
     this.#isInPrelude = false
     this.#executions = this.#executions.filter(waiting => !begun.some(other => other.waiting === waiting))
+    for (const { call, waiting } of begun) {
+      const raw = toRawInput(call.id, waiting.execution.toolCall)
+      if (raw) await this.recorder.add(raw)
+    }
     await this.recorder.save(begun.map(({ call }) => ({ type: 'tool-execution-start', toolCallId: call.id })))
     if (this.signal.aborted) return
     for (const { waiting } of begun) waiting.release()
@@ -294,7 +296,7 @@ export class Pass {
   async #decide(): Promise<boolean> {
     this.#isDecided = true
     await this.recorder.save()
-    if (this.#hasLostCall || !(await this.resumption.mayAskModel())) this.#pause()
+    if (!(await this.resumption.mayAskModel())) this.#pause()
     return !this.isPaused
   }
 }
