@@ -308,3 +308,20 @@ func TestSessionOfAWaitingTaskSleepsAndDoesNotExpire(t *testing.T) {
 		})
 	})
 }
+
+func TestOwnErrorMayHaveACodeOfBaton(t *testing.T) {
+	for _, label := range []string{"bad_request", "step_misuse", "unknown_method", "cancelled"} {
+		own := baton.AppError(label, "")
+		code := func(f *workflow, t *handlers.TaskCtx) error {
+			_, err := handlers.Step(t, "a", func(context.Context, string) (none, error) { return none{}, own })
+			if !errors.Is(err, own) {
+				f.t.Errorf("the step returns %#v, want the application's %s", err, label)
+			}
+			return err
+		}
+		runWorkflow(t, code, func(_ *testing.T, f *workflow) {
+			f.start()
+			f.wantResults("application_error")
+		})
+	}
+}

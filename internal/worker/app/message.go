@@ -163,28 +163,6 @@ type Node struct {
 	URL  string `json:"url"` // the URL of the node's web port
 }
 
-// failure is the JSON form of an error, in messages both to and from an app.
-type failure struct {
-	Code      string `json:"code"`
-	Message   string `json:"message"`
-	Permanent bool   `json:"permanent,omitempty"`
-	// Causes has the codes of the errors that an app's error wraps. It is an array so that decoding drops further codes.
-	Causes [8]string `json:"causes,omitzero"`
-}
-
-// failureOf converts an error to its JSON form for an app. An error that an application has defined keeps the
-// application's own code. The result is nil if err is nil.
-func failureOf(err error) *failure {
-	if err == nil {
-		return nil
-	}
-	e := wire.AsError(err)
-	if code := e.App(); code != "" {
-		return &failure{Code: code, Message: e.Message[min(len(code)+len(": "), len(e.Message)):]}
-	}
-	return &failure{Code: e.Code.Label(), Message: e.Message}
-}
-
 // message is any message from an app; Type decides which fields are set. The lists stay raw JSON here, and are decoded
 // later with limits on their length. So an invalid list fails only the request that it belongs to, and not the
 // connection.
@@ -336,7 +314,8 @@ func encodeReply(id uint64, reply []byte, failure error) []byte {
 	}
 	data, _ := encode(struct {
 		notice
-		Reply json.RawMessage `json:"reply"`
-	}{notice{Type: "reply", ID: id, Error: failureOf(failure)}, orNull(reply)})
+		Reply    json.RawMessage `json:"reply"`
+		OwnError bool            `json:"own_error,omitempty"`
+	}{notice{Type: "reply", ID: id, Error: failureOf(failure)}, orNull(reply), wire.CodeOf(failure) == wire.Code_APPLICATION_ERROR})
 	return data
 }

@@ -319,24 +319,6 @@ func (c *conn) reportInvalid(r *request, why error) error {
 	return wire.Errorf(wire.Code_BAD_PAYLOAD, "the result of %q is invalid: %s", r.Name, text)
 }
 
-// asError converts the error that an app's handler has returned to a Go error. BAD_PAYLOAD, HANDLER_ERROR and the
-// application's own codes are kept. Baton's other codes never result, because clients act on them, for example by
-// retrying. A code that is not valid for an application becomes HANDLER_ERROR.
-func (f *failure) asError() (err error) {
-	switch {
-	case f.Code == wire.Code_BAD_PAYLOAD.Label():
-		return handler.PermanentError{Err: &wire.Error{Code: wire.Code_BAD_PAYLOAD, Message: f.Message}}
-	case f.Code == wire.Code_HANDLER_ERROR.Label() || !wire.ValidAppCode(f.Code):
-		err = &wire.Error{Code: wire.Code_HANDLER_ERROR, Message: f.Message}
-	default:
-		err = wire.AppError(f.Code, f.Message)
-	}
-	if f.Permanent {
-		return handler.PermanentError{Err: err}
-	}
-	return err
-}
-
 // countResult counts the outcome of a handler or a task as Stats.OK or Stats.Failed, and passes the outcome on. The
 // reply is dropped if err is set.
 func (p *Pool) countResult(reply []byte, err error) ([]byte, error) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"time"
 
@@ -157,25 +156,4 @@ func serveTaskMessage(a *task.Attempt, req *request, x *exchange, m *message) (_
 		return nil, x.conn.reportInvalid(req, wire.Errorf(wire.Code_BAD_REQUEST, "expected a result, not %q", m.Type))
 	}
 	return encodeNotice(notice{Type: "ack", ID: x.id, Error: failureOf(err)}), nil
-}
-
-// asTaskError is asError for the error of a task. To an app, a refusal by Baton is an error with a code like any other,
-// so the task's error wraps a permanent refusal if it or one of its causes has that refusal's name as its code.
-// It also keeps a cause of UNKNOWN_METHOD, which must not end a workflow.
-func (f *failure) asTaskError() error {
-	isRefusal := func(c wire.Code) bool { return f.Code == c.Label() || slices.Contains(f.Causes[:], c.Label()) }
-	if i := slices.IndexFunc(task.PermanentRefusals, isRefusal); i >= 0 {
-		return wire.AsError(f.asError()).WithCause(&wire.Error{Code: task.PermanentRefusals[i]})
-	}
-	if slices.Contains(f.Causes[:], wire.Code_UNKNOWN_METHOD.Label()) {
-		err := wire.AsError(f.asError()).WithCause(&wire.Error{Code: wire.Code_UNKNOWN_METHOD})
-		if f.Permanent {
-			return handler.PermanentError{Err: err}
-		}
-		return err
-	}
-	if named, ok := wire.CodeNamed(f.Code); ok && named.Label() == f.Code && !f.Permanent {
-		return wire.AsError(f.asError()).WithCause(task.ErrMaybeRefusal)
-	}
-	return f.asError()
 }

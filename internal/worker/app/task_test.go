@@ -22,11 +22,11 @@ func TestTaskErrorKeepsUnknownMethod(t *testing.T) {
 	}
 }
 
-func TestTaskErrorWithLabelMayBeRefusal(t *testing.T) {
-	for code, want := range map[string]bool{"quota_exceeded": true, "QUOTA_EXCEEDED": false, "sold_out": false} {
-		f := &failure{Code: code}
-		if got := errors.Is(f.asTaskError(), task.ErrMaybeRefusal); got != want {
-			t.Errorf("%s may be a refusal: %t, want %t", code, got, want)
+func TestTaskErrorIsRefusalOnlyIfMarked(t *testing.T) {
+	for code, want := range map[string]bool{"quota_exceeded": true, "cancelled": false, "sold_out": false} {
+		f := &failure{Code: code, Causes: [8]string{"quota_exceeded"}}
+		if got := errors.Is(f.asTaskError(), task.ErrRefusal); got != want {
+			t.Errorf("%s is a refusal: %t, want %t", code, got, want)
 		}
 	}
 }

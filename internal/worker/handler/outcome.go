@@ -35,6 +35,8 @@ type Outcome struct {
 type OutcomeError struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
+	// IsOwn is set if Code is the application's own, although it is also the label of a wire.Code.
+	IsOwn bool `json:"own,omitempty"`
 }
 
 // ResultOutcome returns the outcome that has the given result.
@@ -49,7 +51,9 @@ func ResultOutcome(result []byte) Outcome {
 func ErrorOutcome(err error) Outcome {
 	code, text := ClassifyError(err)
 	if app := (&wire.Error{Code: code, Message: text}).App(); app != "" {
-		return Outcome{Error: &OutcomeError{Code: app, Message: strings.TrimPrefix(text[len(app):], ": ")}}
+		named, isLabel := wire.CodeNamed(app)
+		isOwn := isLabel && named != wire.Code_HANDLER_ERROR // see Tx.CommitStep
+		return Outcome{Error: &OutcomeError{Code: app, Message: strings.TrimPrefix(text[len(app):], ": "), IsOwn: isOwn}}
 	}
 	return Outcome{Error: &OutcomeError{Code: code.Label(), Message: text}}
 }
@@ -68,7 +72,7 @@ func (o Outcome) Err() error {
 	if o.Error == nil {
 		return nil
 	}
-	if code, ok := wire.CodeNamed(o.Error.Code); ok && code != wire.Code_OK && code.Label() == o.Error.Code {
+	if code, ok := wire.CodeNamed(o.Error.Code); ok && !o.Error.IsOwn && code.Label() == o.Error.Code {
 		return PermanentError{&wire.Error{Code: code, Message: o.Error.Message}}
 	}
 	return PermanentError{wire.AppError(o.Error.Code, o.Error.Message)}

@@ -33,22 +33,17 @@ var PermanentRefusals = []wire.Code{
 	wire.Code_WAIT_ENDED,
 }
 
-// ErrMaybeRefusal is the cause of an app's error whose code is the label of one of Baton's codes. Unlike in Go, such an
-// error may be a refusal that the task has passed on.
-var ErrMaybeRefusal = errors.New("the error has one of Baton's codes")
+// ErrRefusal is the cause of an application error with which an app's task has only passed on a refusal by Baton.
+var ErrRefusal = errors.New("the error is a refusal by Baton")
 
 // isPermanent reports whether an attempt's error is or wraps a handler.PermanentError or a permanent refusal.
 func isPermanent(err error) bool {
-	isRefusal := func(c wire.Code) bool { return errors.Is(err, &wire.Error{Code: c}) }
-	return errors.As(err, new(handler.PermanentError)) || slices.ContainsFunc(PermanentRefusals, isRefusal)
+	return errors.As(err, new(handler.PermanentError)) || hasCode(err, PermanentRefusals...)
 }
 
-// hasCode reports whether err is or wraps an error with one of the codes. The SDKs of apps present Baton's refusals as
-// application errors, so the label of a code counts too.
+// hasCode reports whether err is or wraps an error with one of the codes.
 func hasCode(err error, codes ...wire.Code) bool {
-	return slices.ContainsFunc(codes, func(c wire.Code) bool {
-		return errors.Is(err, &wire.Error{Code: c}) || errors.Is(err, wire.AppError(c.Label(), ""))
-	})
+	return slices.ContainsFunc(codes, func(c wire.Code) bool { return errors.Is(err, &wire.Error{Code: c}) })
 }
 
 // needsOtherCode reports whether err is or wraps a refusal that the same code would meet again.
@@ -59,6 +54,6 @@ func needsOtherCode(err error) bool {
 // isDecision reports whether the application has made err to end a step or a workflow: it is permanent or has the
 // application's own code, and is no refusal by Baton.
 func isDecision(err error) bool {
-	isOwnCode := wire.AsError(err).App() != "" && !errors.Is(err, ErrMaybeRefusal)
+	isOwnCode := wire.AsError(err).App() != "" && !errors.Is(err, ErrRefusal)
 	return (isOwnCode || isPermanent(err)) && !needsOtherCode(err)
 }

@@ -410,7 +410,7 @@ func (s *Steps) Commit(key, method string, payload []byte) (json.RawMessage, err
 	report := s.newReport(key, handler.Outcome{}, true)
 	reply, err := s.callHandler(report, method, payload)
 	switch code := wire.CodeOf(err); {
-	case code == wire.Code_APPLICATION_ERROR && !needsOtherCode(err):
+	case code == wire.Code_APPLICATION_ERROR:
 		return s.End(key, nil, handler.PermanentError{Err: err})
 	case code == wire.Code_HANDLER_ERROR, code == wire.Code_HANDLER_PANIC, code == wire.Code_HANDLER_TIMEOUT:
 		return s.End(key, nil, err)

@@ -336,6 +336,18 @@ async def test_forgotten_await_holds_the_task_before_its_next_step(is_last, ran)
     assert ran == ["task"]
 
 
+@pytest.mark.parametrize("code", ["bad_request", "bad_payload", "step_misuse", "unknown_method", "quota_exceeded"])
+async def test_own_error_may_have_a_code_of_baton(code):
+    def refuse(step):
+        raise baton.AppError(code)
+
+    async def checkout(t):
+        await t.step("a", refuse)
+
+    flow = await Flow(checkout).start()
+    assert flow.outcome.error.code == code
+
+
 async def test_failed_step_of_a_group_is_retried_alone():
     runs = []
 

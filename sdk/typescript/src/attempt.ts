@@ -3,7 +3,7 @@ import type { Cancellation } from './cancellation.js'
 import { addCollections, type Channel, outputOf } from './collections.js'
 import type { TaskContext } from './context.js'
 import type { SessionType } from './define.js'
-import { AppError, PermanentError } from './errors.js'
+import { AppError, PermanentError, RefusedError } from './errors.js'
 import { inputOf, type TaskMessage } from './protocol.js'
 import { InvalidValueError } from './refusals.js'
 import { unknownHandler } from './run.js'
@@ -22,7 +22,7 @@ function encodeSend(stream: string, message: unknown, checkpoint: unknown): stri
     throw new InvalidValueError('send needs a checkpoint, from which a later attempt continues after this message')
   const payload = toPayload(message)
   if (payload.bytes > maxStreamMessageBytes)
-    throw new AppError('value_too_large', `the message exceeds ${maxStreamMessageBytes} bytes: send it in parts`)
+    throw new RefusedError('value_too_large', `the message exceeds ${maxStreamMessageBytes} bytes: send it in parts`)
   return `"stream":${JSON.stringify(stream)},${encodePayload(payload)},"checkpoint":${encodeValue(checkpoint, 'the checkpoint')}`
 }
 

@@ -3,7 +3,7 @@ import { applyChanges, type State, toState } from './cache.js'
 import { Cancellation } from './cancellation.js'
 import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
-import { AppError, toFailure } from './errors.js'
+import { AppError, RefusedError, toFailure } from './errors.js'
 import { withMember } from './json.js'
 import { isLogin, runLogin } from './login-run.js'
 import type { Lease } from './memories.js'
@@ -31,7 +31,8 @@ const noState = toState({})
 /** The kinds of handler runs whose error is returned to a caller. */
 const requestKinds = new Set(['call', 'query', 'stream_open', 'stream_message', 'stream_end'])
 
-const toAppError = (failure: Failure | undefined) => failure && new AppError(failure.code, failure.message)
+const toAppError = (failure: Failure | undefined, isOwn = false) =>
+  failure && new (isOwn ? AppError : RefusedError)(failure.code, failure.message)
 
 /**
  * Executes the work that one node sends to this app: handler runs, tasks, and rooms (a session's ticks and signal
@@ -75,7 +76,7 @@ export class Dispatcher {
         return this.runtime.memories.free(message)
       case 'reply':
         this.rooms.reply(message.id, message.reply, message.error)
-        return this.#settle(message.id, toAppError(message.error), message.reply as Page)
+        return this.#settle(message.id, toAppError(message.error, message.own_error), message.reply as Page)
       case 'ack':
         return this.#settle(message.id, toAppError(message.error))
       case 'page':

@@ -21,6 +21,9 @@ export class AppError extends Error {
   }
 }
 
+/** An AppError that a node or the SDK has made. Unlike the application's own, it never ends a workflow. */
+export class RefusedError extends AppError {}
+
 /**
  * Throw a PermanentError in an alarm or a task to make it fail without a retry. The failure is reported with the code
  * `handler_error`.
@@ -53,16 +56,15 @@ export function toFailure(thrown: unknown, isRequest = false): Failure {
     typeof text === 'string' ? text.slice(0, maxMessageLength) : 'the handler threw a value that is not an Error'
   const failure: Failure = { code: coded?.code ?? 'handler_error', message }
   if (thrown instanceof PermanentError || (thrown instanceof AppError && thrown.permanent)) failure.permanent = true
-  const codes = new Set(errors.filter(hasCode).map(error => String(error.code)))
-  const causes = [...codes].filter(code => code !== failure.code)
+  const causes = [...new Set(errors.filter(isOfBaton).map(error => String(error.code)))]
   if (causes.length > 0) failure.causes = causes.slice(0, maxCauses)
   return failure
 }
 
-function hasCode(error: Error): error is Error & { code: unknown } {
+function isOfBaton(error: Error): error is Error & { code: unknown } {
   // Compare the name instead of using instanceof: the client is bundled separately, so there are several BatonError
   // classes.
-  return error instanceof AppError || isRefusal(error) || error.name === 'BatonError'
+  return error instanceof RefusedError || isRefusal(error) || error.name === 'BatonError'
 }
 
 /** Returns an error, its chain of causes, and the members of an AggregateError. */

@@ -42,7 +42,7 @@ export async function readJournal(
 }
 
 function toOutcome({ value, error, timeout, pending }: JournalEntry): StepOutcome {
-  if (error) return { ok: false, error }
+  if (error) return { ok: false, error: { code: error.code, message: error.message } }
   if (timeout) return { ok: false, timedOut: true }
   if (pending) return { ok: false, pending: true }
   return { ok: true, value }

@@ -15,7 +15,7 @@ export interface Failure {
   code: string
   message: string
   permanent?: boolean
-  /** The codes of the errors that this error wraps. */
+  /** The codes of the refusals by Baton that this error is or wraps. */
   causes?: string[]
 }
 
@@ -246,7 +246,7 @@ export type NodeMessage =
   | RoomMessage
   | RoomUpdate
   | FreeMessage
-  | { type: 'reply'; id: number; reply?: unknown; error?: Failure }
+  | { type: 'reply'; id: number; reply?: unknown; error?: Failure; own_error?: boolean }
   | { type: 'cancel'; id: number }
   | { type: 'ack'; id: number; error?: Failure }
   | ({ type: 'page'; id: number } & Page)

@@ -3,7 +3,7 @@ import type { Cancellation } from './cancellation.js'
 import type { FailedWork, TaskOutcome, Tx } from './context.js'
 import type { Handler, SessionType } from './define.js'
 import { Edits, type Fetch } from './edits.js'
-import { AppError } from './errors.js'
+import { RefusedError } from './errors.js'
 import { encodeForClients } from './json.js'
 import { memberOf } from './members.js'
 import { type Attempt, MemoryRun } from './memory-run.js'
@@ -150,7 +150,7 @@ function invokeStreamHook(hooks: StreamDefinition, run: RunMessage, tx: Tx<objec
   if (kind === 'stream_open')
     return validate(hooks.argument, 'argument', inputOf(run), argument => hooks.open?.(tx, s, argument))
   if (kind === 'stream_end') return hooks.end?.(tx, s)
-  if (!hooks.message) throw new AppError('bad_payload', `the stream "${run.name}" takes no messages`)
+  if (!hooks.message) throw new RefusedError('bad_payload', `the stream "${run.name}" takes no messages`)
   return validate(hooks.incoming, 'message', messageOf(run), message => hooks.message!(tx, s, message))
 }
 
@@ -203,8 +203,8 @@ function validate(
   })
 }
 
-function badPayload(subject: string, issues: readonly Issue[]): AppError {
-  return new AppError('bad_payload', describeIssues(subject, issues), { permanent: true })
+function badPayload(subject: string, issues: readonly Issue[]): RefusedError {
+  return new RefusedError('bad_payload', describeIssues(subject, issues), { permanent: true })
 }
 
 export function unknownHandler(work: { session: string; name: string }): Error {

@@ -1,5 +1,5 @@
 import type { Cancellation } from './cancellation.js'
-import { AppError } from './errors.js'
+import { RefusedError } from './errors.js'
 import { encode } from './json.js'
 import type { StepNotes } from './protocol.js'
 import { runHasEnded } from './strays.js'
@@ -19,7 +19,7 @@ const maxValueBytes = 1008 << 10
 export function encodeValue(value: unknown, subject: string): string {
   const text = encode(value, subject) ?? 'null'
   if (Buffer.byteLength(text) > maxValueBytes)
-    throw new AppError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
+    throw new RefusedError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
   return text
 }
 

@@ -3,7 +3,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Cancellation } from './cancellation.js'
 import type { NamedStep, StepFunction } from './context.js'
-import { AppError, toFailure } from './errors.js'
+import { AppError, RefusedError, toFailure } from './errors.js'
 import { keyOfName, stepPrefix, waitPrefix } from './journal.js'
 import type { JournalEntry, StepsReply, TaskMessage } from './protocol.js'
 import { InvalidValueError } from './refusals.js'
@@ -56,7 +56,7 @@ export class Workflow {
       return request()
     } catch (thrown) {
       this.#isMisused = true
-      this.#refuse(new AppError('step_misuse', `a step has an invalid argument: ${toFailure(thrown).message}`))
+      this.#refuse(new RefusedError('step_misuse', `a step has an invalid argument: ${toFailure(thrown).message}`))
       return new Promise(() => {})
     }
   }
@@ -255,7 +255,7 @@ function encodeResult(key: string, result: unknown): string {
   try {
     return encodeValue(result, `the result of the step "${key.slice(stepPrefix.length)}"`)
   } catch (cause) {
-    throw cause instanceof AppError ? cause : new AppError('bad_payload', toFailure(cause).message, { cause })
+    throw cause instanceof AppError ? cause : new RefusedError('bad_payload', toFailure(cause).message, { cause })
   }
 }
 

@@ -6,6 +6,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { AppError, call, defineSession, list, PermanentError, task } from 'baton-sdk'
+import { BatonError } from 'baton-sdk/client'
 import { Driver } from '../dist/testing/driver.js'
 import { TestCluster } from '../dist/testing/cluster.js'
 import { connectApp, gate } from './peer.js'
@@ -259,13 +260,24 @@ test("a step's error that the task does not catch ends it without a retry", asyn
   assert.deepEqual([error, runs], [{ code: 'handler_error', message: 'a bug' }, 1])
 })
 
+test("an AppError is the application's own, also with one of Baton's codes", async t => {
+  for (const code of ['bad_request', 'bad_payload', 'step_misuse', 'unknown_method', 'quota_exceeded']) {
+    const error = await runToEnd(t, t => t.step('a', () => Promise.reject(new AppError(code, 'mine'))))
+    assert.deepEqual(error, { code, message: 'mine' })
+  }
+})
+
+test("a handler's own error ends the step that has called it", async t => {
+  assert.equal((await runToEnd(t, t => t.step('a', () => t.call('refuse')))).code, 'sold_out')
+})
+
 test('trouble holds a workflow, and reaches no catch', async t => {
   const troubles = [
     [/the step "b" fails: .*down/, 5, () => Promise.reject(new Error('down'))],
     [/the result of the step "b" is not JSON: at \.at it contains a Date/, 1, () => ({ at: new Date() })],
     [/is not JSON/, 1, () => new Error()],
     [/value_too_large/, 1, () => 'x'.repeat(2 << 20)],
-    [/wrapped/, 1, () => Promise.reject(new PermanentError('wrapped', { cause: new AppError('bad_key') }))],
+    [/wrapped/, 1, () => Promise.reject(new PermanentError('wrapped', { cause: new BatonError('bad_key', '') }))],
   ]
   for (const [reason, wantedRuns, run] of troubles) {
     let runs = 0

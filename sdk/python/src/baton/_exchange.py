@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from ._json import encode_plain
-from ._protocol import AppError, Message
+from ._protocol import AppError, Message, RefusedError
 
 T = TypeVar("T")
 
@@ -104,5 +104,5 @@ class Exchange:
 def check_response(response: Message) -> Message:
     """Returns a node's response, or raises its error as an AppError."""
     if error := response.get("error"):
-        raise AppError(error["code"], error["message"])
+        raise (AppError if response.get("own_error") else RefusedError)(error["code"], error["message"])
     return response

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from ._codec import Codec
 from ._errors import InvalidValueError
-from ._protocol import AppError, Message, check_name
+from ._protocol import Message, RefusedError, check_name
 from ._shape import Shape
 from ._unknown import LOSS, Ledger
 
@@ -114,7 +114,7 @@ class Handler:
         try:
             return (self.input.decode(input) if ledger is None else self.input.decode_stored(input, ledger),)
         except ValueError as error:
-            raise AppError("bad_payload", str(error), permanent=True) from None
+            raise RefusedError("bad_payload", str(error), permanent=True) from None
 
     def encode_input(self, value: object, *, reveals: bool = False) -> bytes:
         """Raises ValueError unless the handler would get this value. See Codec.encode."""

@@ -47,6 +47,10 @@ class AppError(Exception):
         return f"{self.code}: {self.message}"
 
 
+class RefusedError(AppError):
+    """An AppError that a node or the SDK has made. Unlike the application's own, it never ends a workflow."""
+
+
 class PermanentError(Exception):
     """Fails an alarm or a task without a retry. Its code is `handler_error`."""
 
@@ -54,7 +58,7 @@ class PermanentError(Exception):
 def check_size(subject: str, text: bytes) -> bytes:
     """Returns the JSON of a value that a task sends, or raises the error with which the node would refuse it."""
     if len(text) > _VALUE_BYTES_MAX:
-        raise AppError("value_too_large", f"{subject} has at most {_VALUE_BYTES_MAX} bytes, not {len(text)}")
+        raise RefusedError("value_too_large", f"{subject} has at most {_VALUE_BYTES_MAX} bytes, not {len(text)}")
     return text
 
 
@@ -106,7 +110,7 @@ def error_of(raised: BaseException, *, is_request: bool = False) -> Message:
     inner = leaves(raised)
     errors = _list_causes(raised)
     # The code of a BatonError may come from a proxy, and be any JSON.
-    codes = sorted({str(error.code) for error in errors if isinstance(error, (AppError, BatonError, Refusal))})
+    codes = sorted({str(error.code) for error in errors if isinstance(error, (RefusedError, BatonError, Refusal))})
     raised = next((leaf for kind in (AppError, PermanentError) for leaf in inner if isinstance(leaf, kind)), inner[0])
     refusal = next((error for error in errors if is_request and isinstance(error, Refusal)), None)
     code = "handler_error" if refusal is None else Refusal.code
@@ -122,8 +126,8 @@ def error_of(raised: BaseException, *, is_request: bool = False) -> Message:
     else:
         message = str(raised) or type(raised).__name__
     error: Message = {"code": code, "message": message[:1000].encode(errors="replace").decode()}
-    if causes := [other for other in codes if other != code]:
-        error["causes"] = causes[:_CAUSES_MAX]
+    if codes:
+        error["causes"] = codes[:_CAUSES_MAX]
     return {**error, "permanent": True} if permanent else error
 
 

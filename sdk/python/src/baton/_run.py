@@ -12,7 +12,7 @@ from ._exchange import Exchange
 from ._handlers import Definition, Error, Failure, Handler, Outcome
 from ._json import encode_plain
 from ._migration import Migration
-from ._protocol import AppError, Message, PermanentError, check_size, leaves, member_of
+from ._protocol import Message, PermanentError, RefusedError, check_size, leaves, member_of
 from ._state import State
 from ._streams import StreamEnd
 from ._unknown import Ledger
@@ -88,7 +88,7 @@ async def _run_stream_hook(definition: Definition, run: Message, tx: Tx[Any]) ->
         input = base64.b64decode(run.get("input") or "") if run.get("format") == "bytes" else run.get("input")
         await hook.function(tx, stream, *hook.decode_input(input))
     elif kind == "stream_message":
-        raise AppError("bad_payload", f"the stream {name} takes no messages")
+        raise RefusedError("bad_payload", f"the stream {name} takes no messages")
 
 
 def _stream_end(run: Message) -> StreamEnd:

@@ -10,7 +10,7 @@ from ._errors import InvalidTypeError, InvalidValueError
 from ._exchange import Exchange
 from ._handlers import OMITTED, Async, Definition, Error
 from ._json import encode_plain
-from ._protocol import AppError, Member, Message, error_of, member_of
+from ._protocol import AppError, Member, Message, RefusedError, error_of, member_of
 from ._public import encode_public
 from ._unknown import Ledger
 
@@ -77,7 +77,7 @@ class Stream(Generic[D]):
     def send(self, message: object) -> None:
         """Sends a str as text, bytes as binary, and anything else as JSON. Raises the AppError `stream_ended` after the close."""
         if not self._is_open:
-            raise AppError("stream_ended", "the stream has closed, so nothing more can be sent")
+            raise RefusedError("stream_ended", "the stream has closed, so nothing more can be sent")
         self._streams.add_send(self.id, encode_message(message))
         self.sent += 1
 
@@ -207,7 +207,7 @@ class TaskStream:
     async def _send(self, message: object, checkpoint: object) -> None:
         payload = encode_message(message)
         if len(payload) > _TASK_PAYLOAD_BYTES_MAX:
-            raise AppError("value_too_large", "a task's message has at most 1000 KiB: send it in parts")
+            raise RefusedError("value_too_large", "a task's message has at most 1000 KiB: send it in parts")
         fields = encode_plain(self.id), payload, self._encode_checkpoint(checkpoint)
         await self._exchange.ask(b"send", b'"stream":%b,%b,"checkpoint":%b' % fields)
 

@@ -14,7 +14,7 @@ from ._errors import InvalidTypeError
 from ._exchange import Exchange
 from ._handlers import Error
 from ._json import encode_plain
-from ._protocol import AppError, Message, check_size, error_of
+from ._protocol import AppError, Message, RefusedError, check_size, error_of
 from ._tracebacks import log_failure
 from ._unknown import Ledger
 
@@ -105,7 +105,7 @@ class Workflow:
         try:
             yield
         except Exception as error:
-            self._fail(AppError("step_misuse", f"a step has an invalid argument: {error_of(error)['message']}"))
+            self._fail(RefusedError("step_misuse", f"a step has an invalid argument: {error_of(error)['message']}"))
 
     async def run_steps(self, steps: Mapping[str, StepFunction]) -> list[Any]:
         """Returns the results of one step or of a group, in order."""
@@ -172,11 +172,11 @@ class Workflow:
                 f'the {kind} "{name}" runs in an asyncio task of its own. Await it directly, and put a race or a timeout'
                 ' inside a step. Steps run together only in a group: await t.all({"a": a, "b": b})'
             )
-            self._fail(AppError("step_misuse", message, permanent=True))
+            self._fail(RefusedError("step_misuse", message, permanent=True))
         try:
             self._exchange.check_awaited()
         except RuntimeError as error:
-            self._fail(AppError("step_misuse", str(error), permanent=True))
+            self._fail(RefusedError("step_misuse", str(error), permanent=True))
 
     async def _end(self, decoders: dict[str, Decode]) -> list[Any]:
         """Ends a request whose outcomes have arrived. Returns their values, or raises the first of their errors."""
@@ -231,7 +231,7 @@ class Workflow:
             self._ledger.check_sent(result, "result")
             text = codec.encode(result)
         except Exception as error:  # another attempt would repeat the step's effect, and fail in the same way
-            raise AppError("bad_payload", error_of(error)["message"], permanent=True) from None
+            raise RefusedError("bad_payload", error_of(error)["message"], permanent=True) from None
         return check_size("the result of a step", text)
 
     async def _report_step(self, key: str, result: bytes | BaseException) -> None:

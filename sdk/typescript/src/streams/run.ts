@@ -1,6 +1,6 @@
 // Implements the stream objects that a handler uses during one transaction.
 import type { Member } from '../context.js'
-import { AppError } from '../errors.js'
+import { RefusedError } from '../errors.js'
 import { decode, encode, encodeParsed } from '../json.js'
 import { memberOf } from '../members.js'
 import type { MemoryAccess } from '../memory.js'
@@ -134,7 +134,7 @@ class StreamHandle implements Stream, Postponable {
 
   send(message: unknown): void {
     this.#streams.checkRunning()
-    if (!this.#streams.isOpen(this.#entry)) throw new AppError('stream_ended', 'the stream has closed')
+    if (!this.#streams.isOpen(this.#entry)) throw new RefusedError('stream_ended', 'the stream has closed')
     this.#streams.operations.send(this.id, toPayload(message))
     this.#sends++
   }
