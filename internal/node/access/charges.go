@@ -19,7 +19,7 @@ import (
 // callCharge adds work to the rates of a node's callers.
 var callCharge = peer.Method[[]charge, struct{}]{Name: "node.charge", ServedBy: peer.AnyNode, Lane: peer.SessionLane}
 
-// allNodes stands for the name of each node of all cells.
+// allNodes stands for the name of each node of all cells. Only time in apps is charged there.
 const allNodes = ""
 
 // reportPause is the least time between two reports to a node.
@@ -27,9 +27,10 @@ const reportPause = 10 * time.Millisecond
 
 // charge is work of the caller with a wire.CallerKey.
 type charge struct {
-	Kind wire.CallerKind
-	Name []byte // an address is not UTF-8
-	Work int
+	Kind      wire.CallerKind
+	Name      []byte // an address is not UTF-8
+	Work      int
+	IsAppTime bool
 }
 
 // chargeReporter sums up charges, and sends them to the callers' nodes. A report that fails is dropped.
@@ -87,7 +88,7 @@ func (r *chargeReporter) takePending() map[string]map[wire.CallerKey]int {
 func (r *chargeReporter) report(ctx context.Context, node string, work map[wire.CallerKey]int) {
 	var charges []charge
 	for key, sum := range work {
-		charges = append(charges, charge{key.Kind, []byte(key.Name), sum})
+		charges = append(charges, charge{key.Kind, []byte(key.Name), sum, node == allNodes})
 	}
 	workers := r.roster.UnfencedWorkersOf(func(uint32) bool { return true })
 	workers = slices.DeleteFunc(
@@ -99,7 +100,12 @@ func (r *chargeReporter) report(ctx context.Context, node string, work map[wire.
 
 func (c *Callers) serveCharge(_ context.Context, charges []charge) (struct{}, error) {
 	for _, charge := range charges {
-		c.cfg.Gate.Charge(wire.CallerKey{Kind: charge.Kind, Name: string(charge.Name)}, charge.Work)
+		key := wire.CallerKey{Kind: charge.Kind, Name: string(charge.Name)}
+		if charge.IsAppTime {
+			c.cfg.Gate.ChargeAppTime(key, charge.Work)
+		} else {
+			c.cfg.Gate.Charge(key, charge.Work)
+		}
 	}
 	return struct{}{}, nil
 }

@@ -12,6 +12,9 @@ const (
 	burstWorkMin = 256 << 10
 	// queriesMin is the least number of queries that a caller may run at once.
 	queriesMin = 4
+	// appDebtMax bounds the delay that time in an app causes. That time is known only afterwards, so one burst of slow calls
+	// would otherwise lock its user out for minutes. The turns at the app still protect the other users.
+	appDebtMax = 5 * time.Second
 )
 
 // limiter limits the work of one account.
@@ -52,6 +55,14 @@ func (p *workPacer) charge(now time.Duration, work int) (delay time.Duration) {
 	debt := max(p.paidAt-now, 0)
 	p.paidAt = now + debt + p.timeFor(int64(work))
 	return max(debt-burst, 0)
+}
+
+// chargeUpTo adds as much of the work as keeps the debt within debtMax.
+func (p *workPacer) chargeUpTo(now time.Duration, work int, debtMax time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	debt := max(p.paidAt-now, 0)
+	p.paidAt = now + max(debt, min(debt+p.timeFor(int64(work)), debtMax))
 }
 
 // refund takes back work that was charged and will not be done.

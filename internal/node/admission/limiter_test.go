@@ -98,3 +98,18 @@ func TestRequestThatGivesUpCostsNothing(t *testing.T) {
 		}
 	})
 }
+
+// P12: a burst of slow calls does not lock its user out. P9: nor does it cancel the debt for what the user has written.
+func TestAppTimeCausesABoundedDelay(t *testing.T) {
+	for written, want := range map[int]time.Duration{0: 4875 * time.Millisecond, 20 << 20: 9875 * time.Millisecond} {
+		withUser(t, func(t *testing.T, g *CallerGate, c *Caller) {
+			g.Charge(user("ada"), written)
+			for range 1300 {
+				g.ChargeAppTime(user("ada"), WorkOfAppTime(10*time.Millisecond))
+			}
+			if took := timeOf(t, 1, func() error { return c.Await(t.Context(), WorkQuery) }); took != want {
+				t.Errorf("after %d written bytes, a query waits for %v, want %v", written, took, want)
+			}
+		})
+	}
+}
