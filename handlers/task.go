@@ -250,9 +250,8 @@ func (t *TaskCtx) Query(ctx context.Context, method string, payload []byte, _ ..
 // the checkpoint. A checkpoint counts towards the session's state; if it does not fit, Checkpoint
 // fails with STATE_TOO_LARGE and the attempt may continue.
 //
-// A checkpoint that differs from the last one restarts [TaskTimeout] and the count for [TaskAttempts]. That moves the
-// deadline of t, so set a total limit with [time.AfterFunc] and [context.WithCancel]: [context.WithTimeout] ignores a
-// timeout beyond its parent's present deadline.
+// A checkpoint that differs from the last one restarts [TaskTimeout] and the count for [TaskAttempts]. So t has no
+// deadline. Set a total limit with [context.WithTimeout].
 func (t *TaskCtx) Checkpoint(v any) error {
 	value, err := codec.EncodeStoredAny(baton.JSON, v, "checkpoint", t.attempt.Name)
 	if err != nil {

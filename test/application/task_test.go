@@ -1,6 +1,7 @@
 package application
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -269,11 +270,17 @@ func TestTaskFailures(t *testing.T) {
 			<-t.Done()
 			return "cut off", nil
 		}, 3, " task_lost"},
-		"returns nil at its deadline": {func(t *handlers.TaskCtx) (string, error) {
-			deadline, _ := t.Deadline()
-			time.Sleep(time.Until(deadline)) // as on a socket with that deadline: t may not have ended yet
-			return "cut off", nil
-		}, 3, " task_lost"},
+		"has a total limit": {func(t *handlers.TaskCtx) (string, error) {
+			ctx, cancel := context.WithTimeout(t, 90*time.Second)
+			defer cancel()
+			for i := range 200 {
+				if err := cmp.Or(ctx.Err(), t.Checkpoint(i)); err != nil {
+					return "", handlers.Permanent(err)
+				}
+				time.Sleep(500 * time.Millisecond)
+			}
+			return "unlimited", nil
+		}, 1, " handler_error"},
 		"ignores its context": {func(*handlers.TaskCtx) (string, error) {
 			time.Sleep(time.Hour)
 			return "late", nil

@@ -2,12 +2,11 @@ package task
 
 import (
 	"context"
-	"sync"
 	"time"
 )
 
 // timeLimit is the context of an attempt. It is like that of context.WithTimeoutCause, but each step and each new
-// checkpoint renews the deadline.
+// checkpoint renews the limit. So it reports no deadline: context.WithTimeout would ignore any timeout beyond that.
 type timeLimit struct {
 	context.Context
 	cancel context.CancelCauseFunc
@@ -16,25 +15,16 @@ type timeLimit struct {
 	// would bypass Err, and derived contexts would end with context.Canceled after a timeout.
 	child       context.Context
 	cancelChild context.CancelFunc
-
-	mu       sync.Mutex
-	deadline time.Time
-	timer    *time.Timer
+	timer       *time.Timer
 }
 
 // withTimeLimit returns a context that ends with errTimedOut after the limit. The caller must call stop.
 func withTimeLimit(parent context.Context, limit time.Duration) *timeLimit {
-	l := &timeLimit{limit: limit, deadline: time.Now().Add(limit)}
+	l := &timeLimit{limit: limit}
 	l.Context, l.cancel = context.WithCancelCause(parent)
 	l.child, l.cancelChild = context.WithCancel(l.Context)
 	l.timer = time.AfterFunc(limit, func() { l.cancel(errTimedOut) })
 	return l
-}
-
-func (l *timeLimit) Deadline() (time.Time, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.deadline, true
 }
 
 func (l *timeLimit) Done() <-chan struct{} { return l.child.Done() }
@@ -50,13 +40,8 @@ func (l *timeLimit) Err() error {
 // pause stops the time while Baton itself works, until renew.
 func (l *timeLimit) pause() { l.timer.Stop() }
 
-// renew moves the deadline to the whole limit from now.
-func (l *timeLimit) renew() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.deadline = time.Now().Add(l.limit)
-	l.timer.Reset(l.limit)
-}
+// renew begins the whole limit again.
+func (l *timeLimit) renew() { l.timer.Reset(l.limit) }
 
 func (l *timeLimit) stop() {
 	l.timer.Stop()
@@ -64,14 +49,5 @@ func (l *timeLimit) stop() {
 	l.cancelChild()
 }
 
-// cutOff returns why the attempt was cut off, or nil if it may still run. It also compares the deadline with the clock,
-// because a socket with that deadline may time out before the context does.
-func (l *timeLimit) cutOff() error {
-	if cause := context.Cause(l.Context); cause != nil {
-		return cause
-	}
-	if deadline, _ := l.Deadline(); time.Until(deadline) <= 0 {
-		return errTimedOut
-	}
-	return nil
-}
+// cutOff returns why the attempt was cut off, or nil if it may still run.
+func (l *timeLimit) cutOff() error { return context.Cause(l.Context) }
