@@ -10,14 +10,14 @@ import (
 
 // Expire abandons the streams whose clients have been absent for wire.StreamAbsenceMax, and marks them for release after
 // wire.StreamRetention. It returns the time until it must be called again, or 0 if no client is absent. If the log is
-// delayed, clients cannot attach, so the first of these times begins again.
+// delayed, clients cannot attach, so the time since the last call does not count as absence.
 func (t *Table) Expire(now time.Duration, logTimeUS uint64, isLogDelayed bool) (next time.Duration) {
 	for _, s := range t.streams {
 		if s.follower != nil || s.release != nil {
 			continue
 		}
 		if isLogDelayed && !s.isAbandoned {
-			s.absentSince = now
+			s.absentSince = min(now, s.absentSince+now-t.expiredAt)
 		}
 		left := s.absentSince + wire.StreamAbsenceMax - now
 		if s.record.GetParked() {
@@ -32,6 +32,7 @@ func (t *Table) Expire(now time.Duration, logTimeUS uint64, isLogDelayed bool) (
 			s.releaseAs(endAbsent)
 		}
 	}
+	t.expiredAt = now
 	return next
 }
 

@@ -38,8 +38,9 @@ type Table struct {
 	unacknowledged map[Conn]int
 	// refusedSince holds, for each task that waits for space, when the log first refused one of its Writes.
 	refusedSince map[taskID]time.Duration
-	turns        uint64 // counts the turns in which a stream has taken messages
-	deliveries   int    // counts the calls of Deliver, which begins with another stream each time
+	expiredAt    time.Duration // the last call of Expire
+	turns        uint64        // counts the turns in which a stream has taken messages
+	deliveries   int           // counts the calls of Deliver, which begins with another stream each time
 	// haveMessagesWaited is set if Steps has last yielded messages behind trims, and no message was taken since.
 	haveMessagesWaited bool
 }

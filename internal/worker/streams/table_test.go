@@ -193,3 +193,13 @@ func TestAbsenceDoesNotCountWhileTheLogIsDelayed(t *testing.T) {
 	s.table.Expire(time.Hour+wire.StreamAbsenceMax+wire.StreamRetention, 0, false)
 	wantSteps(t, s, "a lost")
 }
+
+func TestShortDelaysDoNotRestartAbsence(t *testing.T) {
+	s := &session{}
+	s.set("a", &wire.StreamRecord{}, 1, 0)
+	for second := range 64 {
+		wantSteps(t, s)
+		s.table.Expire(time.Duration(second)*time.Second, 0, second%20 == 10)
+	}
+	wantSteps(t, s, "a closes with stream_lost")
+}
