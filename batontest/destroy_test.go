@@ -9,22 +9,23 @@ import (
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestDestroyNeedsNoSpace(t *testing.T) {
 	bill, destroy := baton.Method[none, none]("bill"), baton.Method[none, none]("destroy")
 	for _, limits := range []*wire.SetLimits{{IdentityQuota: &wire.Quota{Bytes: 1}}, {ByteBudget: 1}} {
 		record := func(tx *handlers.Tx, key string) error {
-			err := tx.Put(key, make([]byte, 4096))
-			if err != nil || limits.ByteBudget != 0 { // a message outlives the session, so it must fit the budget
-				return err
-			}
-			return bill.Send(tx, "account", none{})
+			return errors.Join(tx.Put(key, make([]byte, 4096)), bill.Send(tx, "account", none{}))
 		}
 		newMux := func() *handlers.Mux {
 			mux := handlers.NewMux()
-			handlers.Handle(mux, bill, func(*handlers.Tx, none) (none, error) { return none{}, nil })
+			handlers.Handle(mux, bill, func(tx *handlers.Tx, _ none) (none, error) {
+				_, err := tx.Incr("bills", 1)
+				return none{}, err
+			})
 			handlers.Handle(mux, destroy, func(tx *handlers.Tx, _ none) (none, error) {
 				return none{}, errors.Join(record(tx, "destroyed"), tx.Destroy())
 			})
@@ -36,7 +37,8 @@ func TestDestroyNeedsNoSpace(t *testing.T) {
 			return mux
 		}
 		batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
-			c.Open("ada", baton.OpenOptions{ID: "account"})
+			_, _, err := c.Backend().OpenSession(t.Context(), server.SessionOptions{ID: "account"})
+			rig.Must(t, err)
 			s := c.Open("ada", baton.OpenOptions{ID: "s"})
 			openDownload(t, s)
 			c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: limits}})
@@ -45,6 +47,13 @@ func TestDestroyNeedsNoSpace(t *testing.T) {
 			c.Log().View(func(st *store.Reader) {
 				if st.Header("s") != nil {
 					t.Errorf("with the limits %v, the session still exists", limits)
+				}
+			})
+			c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: 1 << 30}}})
+			c.AdvanceWithPolls(time.Minute)
+			c.Log().View(func(st *store.Reader) {
+				if keys := st.Row("account").GetState(); len(keys) != 1 || string(keys[0].GetValue()) != "2" {
+					t.Errorf("with the limits %v, the account has %v, want two bills", limits, keys)
 				}
 			})
 		})

@@ -827,7 +827,7 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 			keys[ch.Key] = ch.Value
 		}
 	}
-	deletes = deletes || c.Close && len(c.Sends) == 0
+	deletes = deletes || c.Close && w.sendsLittle(c)
 	r.State = nil
 	for _, k := range slices.Sorted(maps.Keys(keys)) {
 		r.State = append(r.State, &wire.Change{Key: k, Value: keys[k]})
@@ -894,6 +894,16 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	return res
 }
 
+// sendsLittle reports whether a Write's messages count at most 8 KiB, and open no session.
+func (w *twin) sendsLittle(c *wire.Write) bool {
+	bytes, opens := 0, false
+	for _, m := range c.Sends {
+		bytes += len(m.Payload) + 1024
+		opens = opens || m.Open != nil && w.sessions[m.To] == nil
+	}
+	return bytes <= 8192 && !opens
+}
+
 // checkSpace checks the byte budget and the quotas after the changes of a Write.
 func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, deletes bool) wire.Code {
 	w.account()
@@ -912,7 +922,7 @@ func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, de
 		}
 		return wire.Code_OK
 	}
-	deletes = deletes || r.Closing && len(c.Sends) == 0
+	deletes = deletes || r.Closing && w.sendsLittle(c)
 	if over && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return wire.Code_BUDGET_EXCEEDED
 	}

@@ -223,7 +223,7 @@ func (p *writePlan) checkSpace(tx *state.Tx, s *state.Session, c *wire.Write) wi
 		p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}
-	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
+	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(tx, c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
 		p.overdraft = true
 		return wire.Code_OK
 	}
@@ -247,8 +247,8 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 		}
 	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+record, p.itemBytes+record):
 		return wire.Code_BUDGET_EXCEEDED
-	case isDeletion(c), c.GetNode().GetRefused():
-	case s.Closing && sent == 0: // the session frees its space only after the close hooks of its streams
+	case isDeletion(tx, c), c.GetNode().GetRefused():
+	case s.Closing && fitsClosingAllowance(tx, c): // the session frees its space only after the close hooks of its streams
 	case tx.WouldExceedBudgets(grown+sent, p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
 	case !s.Closing && !c.GetClose() && tx.WouldExceedQuota(s, grown):
@@ -366,17 +366,34 @@ func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) 
 
 // isDeletion reports whether a Write counts as a deletion. The budgets do not apply to a deletion, so that a full
 // cluster can be emptied (S9). A Write counts if it deletes keys or items or cancels timers, and neither stores
-// data nor sets a timer. A Write that closes its session counts whatever else it changes, unless it sends a
-// message.
-func isDeletion(c *wire.Write) bool {
+// data nor sets a timer. A Write that closes its session counts whatever else it changes, if its messages
+// fit closingAllowance.
+func isDeletion(tx *state.Tx, c *wire.Write) bool {
 	switch {
 	case deletesOnly(c):
 		return true
 	case c.GetClose():
-		return len(c.GetSends()) == 0
+		return fitsClosingAllowance(tx, c)
 	}
 	setsTimer := slices.ContainsFunc(c.GetTimers(), func(t *wire.TimerChange) bool { return !t.GetCancel() })
 	return len(c.GetTimers()) > 0 && !setsTimer && !storesData(c)
+}
+
+// closingAllowance is how many bytes of messages, such as a last bill, a Write of a closing session may add beyond the
+// cluster's budgets. The sum is bounded, because a full cluster opens no sessions.
+const closingAllowance = 8 << 10
+
+// fitsClosingAllowance reports whether a Write's messages fit closingAllowance. One that must open its receiver in this
+// cell never fits, because a full cell would return it to a sender that is gone.
+func fitsClosingAllowance(tx *state.Tx, c *wire.Write) bool {
+	sent := 0
+	for _, m := range c.GetSends() {
+		if m.GetOpen() != nil && !tx.HasSession(m.GetTo()) && tx.MissingSessionCode(m.GetTo()) != wire.Code_OTHER_CELL {
+			return false
+		}
+		sent += state.MessageCharge(m)
+	}
+	return sent <= closingAllowance
 }
 
 // deletesOnly reports whether the Write only deletes keys, items, its listing, or its session.
