@@ -69,6 +69,7 @@ func TestUserCannotCloseSessionWithType(t *testing.T) {
 		}
 	}
 	open("doc:")
+	open("newer-")    // only one node of the second cell has this type
 	open("restored:") // as after a restore: it is not new, and no worker remembers its app
 	app := connectApp(t, a.testCluster, awaitAppToken(a), "away")
 	open("away:")
@@ -158,9 +159,12 @@ func startCellsWithJWT(t *testing.T) *accessCluster {
 	key, authorize := newIssuer(t)
 	admitAll := func(*handlers.View, handlers.Login) (baton.Permission, error) { return baton.PermitClose, nil }
 	isAda := func(_ context.Context, l handlers.Login) (bool, error) { return l.User == "ada", nil }
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		cfg.Authorize = authorize
 		cfg.Web = &server.Web{}
+		if i == 4 {
+			cfg.Mux.HandleType("newer-", handlers.SessionType{TTL: time.Hour})
+		}
 		cfg.Mux.HandleType("doc:", handlers.SessionType{TTL: time.Hour, Authorize: admitAll, AuthorizeOpen: isAda})
 		cfg.Mux.HandleType("report:", handlers.SessionType{TTL: time.Hour, Authorize: admitAll})
 		cfg.Mux.HandleRead("role", func(v *handlers.View, _ []byte) ([]byte, error) {

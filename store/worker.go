@@ -61,6 +61,7 @@ func applyRegisterWorker(tx *state.Tx, c *wire.RegisterWorker, res *wire.Result)
 		res.Code, res.Current = wire.Code_PREDECESSOR_ALIVE, old.GetIncarnation()
 		return
 	}
+	types := wire.ReducePrefixes(slices.Concat(c.GetTypes(), old.GetTypes()))
 	w := &wire.WorkerRow{
 		Id:           c.GetId(),
 		Name:         c.GetName(),
@@ -74,6 +75,7 @@ func applyRegisterWorker(tx *state.Tx, c *wire.RegisterWorker, res *wire.Result)
 		Place:        c.GetPlace(),
 		FormerApps:   formerApps(old, nil),
 		ExpiryApps:   old.GetExpiryApps(),
+		Types:        types[:min(len(types), wire.AppPrefixesMax)],
 	}
 	if old != nil && old.State != wire.WorkerState_WORKER_STATE_ACTIVE && !old.UntilRegister {
 		w.State, w.Reason, w.Job = wire.WorkerState_WORKER_STATE_DRAINING, old.Reason, old.Job

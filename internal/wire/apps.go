@@ -14,13 +14,21 @@ func (w *WorkerRow) HasApp(session string) bool {
 
 // HadApp is like HasApp, but also counts the apps that the worker has lost.
 func (w *WorkerRow) HadApp(session string) bool {
-	return w.HasApp(session) ||
-		slices.ContainsFunc(w.GetFormerApps(), func(prefix string) bool { return strings.HasPrefix(session, prefix) })
+	return w.HasApp(session) || hasAnyPrefix(session, w.GetFormerApps())
 }
 
 // HasExpiryHook reports whether the app for a session had an expiry hook when the worker last had that app.
 func (w *WorkerRow) HasExpiryHook(session string) bool {
-	return slices.ContainsFunc(w.GetExpiryApps(), func(prefix string) bool { return strings.HasPrefix(session, prefix) })
+	return hasAnyPrefix(session, w.GetExpiryApps())
+}
+
+// HadType reports whether the worker has or once had a type for a session, in an app or in Go.
+func (w *WorkerRow) HadType(session string) bool {
+	return w.HadApp(session) || hasAnyPrefix(session, w.GetTypes())
+}
+
+func hasAnyPrefix(session string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(session, prefix) })
 }
 
 // ReducePrefixes returns the sorted prefixes, without those that begin with another one. It modifies its argument.

@@ -2802,6 +2802,7 @@ type RegisterWorker struct {
 	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	Place         *Place                 `protobuf:"bytes,11,opt,name=place,proto3" json:"place,omitempty"`                                     // of the process that registers
 	StateVersion  uint32                 `protobuf:"varint,200,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"` // of its application, which reads sessions of this version or a lower one
+	Types         []string               `protobuf:"bytes,201,rep,name=types,proto3" json:"types,omitempty"`                                    // the prefixes of its session types in Go
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2899,6 +2900,13 @@ func (x *RegisterWorker) GetStateVersion() uint32 {
 		return x.StateVersion
 	}
 	return 0
+}
+
+func (x *RegisterWorker) GetTypes() []string {
+	if x != nil {
+		return x.Types
+	}
+	return nil
 }
 
 // Place identifies the lock file of a process's data directory. Two processes with
@@ -13148,6 +13156,7 @@ type WorkerRow struct {
 	FormerApps []string `protobuf:"bytes,203,rep,name=former_apps,json=formerApps,proto3" json:"former_apps,omitempty"`
 	// The prefixes whose app had an expiry hook when any incarnation last had that app; at most AppPrefixesMax.
 	ExpiryApps    []string `protobuf:"bytes,204,rep,name=expiry_apps,json=expiryApps,proto3" json:"expiry_apps,omitempty"`
+	Types         []string `protobuf:"bytes,215,rep,name=types,proto3" json:"types,omitempty"` // as in RegisterWorker, of all incarnations, after ReducePrefixes; at most AppPrefixesMax
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13306,6 +13315,13 @@ func (x *WorkerRow) GetFormerApps() []string {
 func (x *WorkerRow) GetExpiryApps() []string {
 	if x != nil {
 		return x.ExpiryApps
+	}
+	return nil
+}
+
+func (x *WorkerRow) GetTypes() []string {
+	if x != nil {
+		return x.Types
 	}
 	return nil
 }
@@ -17960,7 +17976,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04cell\x18\xf4\x03 \x01(\v2\x16.baton.wire.v1.NewCellR\x04cell\"5\n" +
 	"\bSetLease\x12\x19\n" +
 	"\blease_us\x18\x01 \x01(\x04R\aleaseUs\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\xbd\x02\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\"\xd4\x02\n" +
 	"\x0eRegisterWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -17971,7 +17987,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bcapacity\x18\a \x01(\x04R\bcapacity\x12\x18\n" +
 	"\aversion\x18\b \x01(\tR\aversion\x12*\n" +
 	"\x05place\x18\v \x01(\v2\x14.baton.wire.v1.PlaceR\x05place\x12$\n" +
-	"\rstate_version\x18\xc8\x01 \x01(\rR\fstateVersion\"_\n" +
+	"\rstate_version\x18\xc8\x01 \x01(\rR\fstateVersion\x12\x15\n" +
+	"\x05types\x18\xc9\x01 \x03(\tR\x05types\"_\n" +
 	"\x05Place\x12\x12\n" +
 	"\x04boot\x18\x01 \x01(\tR\x04boot\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\x04R\x06device\x12\x14\n" +
@@ -18950,7 +18967,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1f\n" +
 	"\vreplaced_us\x18\b \x01(\x04R\n" +
-	"replacedUs\"\xd9\x04\n" +
+	"replacedUs\"\xf0\x04\n" +
 	"\tWorkerRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -18974,7 +18991,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vformer_apps\x18\xcb\x01 \x03(\tR\n" +
 	"formerApps\x12 \n" +
 	"\vexpiry_apps\x18\xcc\x01 \x03(\tR\n" +
-	"expiryApps\"<\n" +
+	"expiryApps\x12\x15\n" +
+	"\x05types\x18\xd7\x01 \x03(\tR\x05types\"<\n" +
 	"\n" +
 	"Attachment\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +

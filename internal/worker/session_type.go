@@ -48,8 +48,9 @@ func (w *Worker) isTypeAway(session string) (isAway bool) {
 // RefusesClose reports whether a client with a grant and a permission must leave it to a handler to close a session. That
 // is so if the session has a type, and the client is no back end. isNew is that of the session's row.
 //
-// The answer must hold while the type's app is away, and after a restore, when no worker remembers that app. So a session
-// that an app's token covers has a type, unless it still waits for a type to create it.
+// The answer must hold if this node's build lacks the type, while the type's app is away, and after a restore, when no
+// worker remembers that app. So a session that an app's token covers has a type, unless it still waits for a type to
+// create it.
 func (w *Worker) RefusesClose(session string, isNew bool, g *wire.Grant, p wire.Permission) (hasType bool) {
 	if p == wire.Permission_PERMISSION_INTERNAL {
 		return false
@@ -57,15 +58,20 @@ func (w *Worker) RefusesClose(session string, isNew bool, g *wire.Grant, p wire.
 	if t := w.app.TypeOf(session); g.GetLogin() != nil || t.IsKnown || t.OfApp && !isNew {
 		return true
 	}
-	if wire.TypePrefix(session) != "" {
-		w.cfg.View(func(st *store.Reader) { hasType = st.HasHadApp(session) })
-	}
+	w.cfg.View(func(st *store.Reader) { hasType = st.HasHadType(session) })
 	return hasType
 }
 
 // refusesClose is Worker.RefusesClose for a client of an active session. s.mu is held.
 func (s *session) refusesClose(att *attachment) bool {
 	return s.w.RefusesClose(s.id, s.act.isNew, att.grant, att.permission)
+}
+
+// warnsOfClose reports whether a client that attaches is told that its close would be refused. To keep an attach cheap, it
+// looks for the types of other builds only if the id names a type. s.mu is held.
+func (s *session) warnsOfClose(att *attachment) bool {
+	mayHaveType := wire.TypePrefix(s.id) != "" || s.rules().ttlUS != 0
+	return att.permission == wire.Permission_PERMISSION_CLOSE && mayHaveType && s.refusesClose(att)
 }
 
 // hasJoinHook reports whether the node or a connected app has a join hook for a session.

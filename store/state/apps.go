@@ -75,6 +75,11 @@ func (r *Reader) HasHadApp(session string) bool {
 	return slices.ContainsFunc(r.workersOfAllCells(), func(w *wire.WorkerRow) bool { return w.HadApp(session) })
 }
 
+// HasHadType is like HasHadApp, but also counts the session types in Go.
+func (r *Reader) HasHadType(session string) bool {
+	return slices.ContainsFunc(r.workersOfAllCells(), func(w *wire.WorkerRow) bool { return w.HadType(session) })
+}
+
 // HasExpiryHook reports whether the app that serves a session has a handler that must run before the session expires.
 // If no worker has the app at present, it reports whether the app had such a handler when it disconnected, provided
 // that an API token still allows the app to return.

@@ -17,6 +17,8 @@ type Parts struct {
 	Tasks   map[string]*task.Definition
 	// StateVersion is the version of the state that the handlers write.
 	StateVersion uint32
+	// Types has the prefixes of the session types.
+	Types []string
 }
 
 // Of returns the parts of mux, which must be a *handlers.Mux. The panics of signal handlers go to log. Package handlers
