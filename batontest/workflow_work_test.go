@@ -184,7 +184,7 @@ func TestWaitingTasksCostNothing(t *testing.T) {
 // Each workflow has its own session, so the cost is linear. The bound is in docs/reference/background-work.md.
 func TestWorkflowsThatWaitForAServiceCostLittle(t *testing.T) {
 	const minutes = 15
-	workflows := 1000
+	workflows := 10_000
 	if testing.Short() {
 		workflows = 300
 	}
