@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/node/admission"
+	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -19,7 +20,7 @@ const UserRateDefault = 2 << 20
 
 // openGate constructs the gate through which all ports admit their callers, and the budget of their connections.
 func (n *Node) openGate(context.Context) error {
-	unauthenticated, users := n.cfg.memory().ClientLimits(env.FileLimit())
+	unauthenticated, users := n.cfg.memory().ClientLimits(resources.FileLimit())
 	n.budget = connlimit.NewBudget(connlimit.Config{Unauthenticated: unauthenticated, Users: users, Clock: n.cfg.Clock, Log: n.cfg.Log})
 	n.gate = admission.NewCallerGate(admission.Config{
 		UserRate: n.cfg.UserRate, Tuning: n.tuning(), View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log,
