@@ -28,9 +28,7 @@ type ItemsRequest struct {
 	Prefix  string `json:"prefix,omitempty"`  // only in a map
 	Reverse bool   `json:"reverse,omitempty"` // only in a list
 	Limit   int    `json:"limit,omitempty"`   // up to 1000, which 0 stands for
-	// SecretHash is as in ReadRequest.
-	SecretHash []byte `json:"secret_hash,omitempty"`
-	By         string `json:"by,omitempty"`
+	By      string `json:"by,omitempty"`
 }
 
 // ItemPage is a part of a collection. It ends before its items exceed 512 KiB, unless that is its first item.

@@ -54,6 +54,8 @@ var (
 	MethodExplain         = Method[SessionRef, Explanation]{Path: "/v1/sessions/explain", Access: Inspects}
 	MethodReadSession     = Method[ReadRequest, SessionContent]{Path: "/v1/sessions/read", Access: ReadsData}
 	MethodReadItems       = Method[ItemsRequest, ItemPage]{Path: "/v1/sessions/items", Access: ReadsData}
+	MethodOpenSession     = Method[OpenRequest, OpenedSession]{Path: "/v1/sessions/open", Access: Changes, Once: true}
+	MethodCallSession     = Method[CallRequest, []byte]{Path: "/v1/sessions/call", Access: Changes, Once: true}
 	MethodCloseSession    = Method[SessionAct, struct{}]{Path: "/v1/sessions/close", Access: Changes, Leader: true, Once: true}
 	MethodRetryFailures   = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/retry", Access: Changes, Once: true}
 	MethodDiscardFailures = Method[FailureRequest, []FailureOutcome]{Path: "/v1/sessions/discard", Access: Changes, Once: true}

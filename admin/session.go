@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/wire/kv"
 )
 
 // An operator can act on a session without its secret. Each act is recorded before it is
@@ -20,10 +21,7 @@ type ReadRequest struct {
 	Prefix string `json:"prefix,omitempty"`
 	Values bool   `json:"values,omitempty"`
 	Timers bool   `json:"timers,omitempty"` // also return SessionContent.Timers and Listing
-	// SecretHash is HashSecret of the session's secret, and is optional. A read with it is not
-	// recorded as an operator's act. A wrong hash fails with BAD_SECRET.
-	SecretHash []byte `json:"secret_hash,omitempty"`
-	By         string `json:"by,omitempty"`
+	By     string `json:"by,omitempty"`
 }
 
 // HashSecret returns the SecretHash of a session's secret.
@@ -53,7 +51,7 @@ type KeyValue struct {
 
 // OperatorAct records an operator's access to a session without its secret.
 type OperatorAct struct {
-	Act    string    `json:"act"` // read, close, disconnect, replace secret, retry, discard, restore
+	Act    string    `json:"act"` // read, call, query, close, disconnect, replace secret, retry, discard, restore
 	Detail string    `json:"detail,omitempty"`
 	By     string    `json:"by"`
 	At     time.Time `json:"at"` // the last time
@@ -71,6 +69,56 @@ type SessionAct struct {
 // the session's user does not notice.
 func (a *Client) ReadSession(ctx context.Context, req ReadRequest) (SessionContent, error) {
 	return call(ctx, a, MethodReadSession, req)
+}
+
+// OpenRequest describes a new session. The zero value is valid.
+type OpenRequest struct {
+	ID     string `json:"id,omitempty"`     // random by default
+	Secret []byte `json:"secret,omitempty"` // 32 bytes; random by default
+	// TTLUS is how long a session without a type lives after its last use, in microseconds: a second to 90 days, or
+	// baton.TTLNever. The default is an hour.
+	TTLUS    int64  `json:"ttl_us,omitempty"`
+	Shared   bool   `json:"shared,omitempty"`   // several clients may attach at once
+	Identity string `json:"identity,omitempty"` // the user for whom the session is opened
+	Node     string `json:"node,omitempty"`     // the name or id of the preferred owner
+}
+
+// OpenedSession is what a client needs to resume a new session.
+type OpenedSession struct {
+	ID     string `json:"id"`
+	Secret []byte `json:"secret"`
+}
+
+// OpenSession opens a session without a client. Errors: SESSION_EXISTS, BAD_REQUEST, UNKNOWN_WORKER, QUOTA_EXCEEDED.
+func (a *Client) OpenSession(ctx context.Context, req OpenRequest) (OpenedSession, error) {
+	return call(ctx, a, MethodOpenSession, req)
+}
+
+// CallRequest is the request of CallSession.
+type CallRequest struct {
+	ID      string `json:"id"`
+	Method  string `json:"method"`
+	Payload []byte `json:"payload,omitempty"`
+	Query   bool   `json:"query,omitempty"` // run a read-only method
+	By      string `json:"by,omitempty"`
+}
+
+// CallSession runs a method of the application, which may be internal, and returns its reply or its error. It displaces
+// no client. After UNAVAILABLE, SHUTTING_DOWN or DEADLINE_EXCEEDED, the call may have taken effect.
+func (a *Client) CallSession(ctx context.Context, req CallRequest) ([]byte, error) {
+	return call(ctx, a, MethodCallSession, req)
+}
+
+// PutKey sets a key with CallSession. The nodes need the methods of handlers.KV.
+func (a *Client) PutKey(ctx context.Context, session, key string, value []byte) error {
+	_, err := a.CallSession(ctx, CallRequest{ID: session, Method: kv.MethodPut, Payload: kv.EncodeFields([]byte(key), value)})
+	return err
+}
+
+// DeleteKey is like PutKey, but removes the key, and reports whether it was there.
+func (a *Client) DeleteKey(ctx context.Context, session, key string) (bool, error) {
+	reply, err := a.CallSession(ctx, CallRequest{ID: session, Method: kv.MethodDelete, Payload: kv.EncodeFields([]byte(key))})
+	return string(reply) == "1", err
 }
 
 // CloseSession closes a session permanently. Its clients get SESSION_CLOSED.

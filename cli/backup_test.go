@@ -42,7 +42,6 @@ func TestContinuousBackup(t *testing.T) {
 	m.expect(t, exitOK, "snapshot save b.snap", "encrypted by the nodes")
 	m.await(t, "status", "encrypted backups every 1s", "no write is waiting")
 
-	m["BATON_SECRET"] = strings.Repeat("ab", secretBytes)
 	m.expect(t, exitOK, "token create shop")
 	m.expect(t, exitOK, "session open --id cart")
 	m.expect(t, exitOK, "session put cart name Lovelace")
@@ -111,7 +110,6 @@ func TestRestoreWhileTheTargetFails(t *testing.T) {
 	rig.Must(t, err)
 	m, _ := startForCommands(t, newMachine(t), "--init", "--name", "n1")
 	m.expect(t, exitOK, "snapshot keygen key")
-	m["BATON_SECRET"] = strings.Repeat("ab", secretBytes)
 	m.expect(t, exitOK, "session open --id cart")
 	m.expect(t, exitOK, "snapshot save b.snap")
 	m.expect(t, exitOK, "settings set backup-interval=1s backup-to="+dir)

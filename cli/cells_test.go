@@ -25,7 +25,6 @@ import (
 type cellsFixture struct {
 	*localcluster.Cluster
 	httpAddr string              // of n4
-	secrets  map[string]string   // by session
 	sessions map[string][]string // by cell
 }
 
@@ -38,9 +37,6 @@ func (f *cellsFixture) env(node string) map[string]string {
 func (f *cellsFixture) run(t *testing.T, node string, want int, line string, patterns ...string) result {
 	t.Helper()
 	env, args := f.env(node), strings.Fields(line)
-	if len(args) > 2 && args[1] == "put" {
-		env["BATON_SECRET"] = f.secrets[args[2]]
-	}
 	r := runBaton(env, "", args...)
 	if r.code != want {
 		t.Fatalf("baton %s at %s: exit code %d, want %d\n%s%s", line, node, r.code, want, r.stdout, r.stderr)
@@ -117,7 +113,7 @@ func (f *cellsFixture) awaitPage(t *testing.T, path, want string) string {
 // TestCells grows a cluster to two cells, operates it from nodes of either cell, and shrinks it again. Each
 // subtest needs the earlier ones.
 func TestCells(t *testing.T) {
-	f := &cellsFixture{Cluster: testCluster(t), secrets: map[string]string{}, sessions: map[string][]string{}}
+	f := &cellsFixture{Cluster: testCluster(t), sessions: map[string][]string{}}
 	for _, step := range []struct {
 		name string
 		test func(*testing.T)
@@ -139,7 +135,7 @@ const cellsTestSessions = 24
 func (f *cellsFixture) testOneCell(t *testing.T) {
 	for i := range cellsTestSessions {
 		id := fmt.Sprintf("s%02d", i)
-		f.secrets[id] = f.run(t, "n1", exitOK, "session open --json --id "+id).fields(t)["secret"].(string)
+		f.run(t, "n1", exitOK, "session open --json --id "+id)
 	}
 	for _, line := range []string{"status", "verify", "session list", "session show s00", "settings", "rebalance --dry-run", "top"} {
 		for _, format := range []string{"", " --json"} {

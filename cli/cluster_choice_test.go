@@ -86,7 +86,7 @@ func TestCommandsKnowTheirCluster(t *testing.T) {
 	node := newMachine(t)
 	out, _ := node.start(t, "--init", "--name", "n1", "--data", "real")
 	addr := nextField(t, out, "mgmt_addr")
-	m := machine{"XDG_STATE_HOME": node["XDG_STATE_HOME"], "BATON_TIMEOUT": "1m", "BATON_SECRET": strings.Repeat("ab", secretBytes)}
+	m := machine{"XDG_STATE_HOME": node["XDG_STATE_HOME"], "BATON_TIMEOUT": "1m"}
 	var status struct {
 		ClusterID string `json:"cluster_id"`
 	}
@@ -112,7 +112,7 @@ func TestCommandsKnowTheirCluster(t *testing.T) {
 	out, _ = node.start(t, "--init", "--name", "n1", "--data", "other")
 	nextField(t, out, "mgmt_addr")
 	m.expect(t, exitUsage, "token revoke shop", "2 clusters", "\n  --addr "+addr, status.ClusterID)
-	m.expect(t, exitUsage, "session put cart name Babbage --user-addr 127.0.0.1:1", "2 clusters")
+	m.expect(t, exitUsage, "session put cart name Babbage", "2 clusters")
 	m.expect(t, exitOK, "export --session cart --from b.snap", "Lovelace") // it needs no cluster
 	m["BATON_ADDR"] = strings.Replace(addr, "127.0.0.1", "localhost", 1)
 	m.expect(t, exitOK, "token revoke shop", status.ClusterID)

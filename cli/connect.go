@@ -166,9 +166,8 @@ func listUserAddrs(st admin.Status) []string {
 // user ports.
 type clientFlags struct {
 	clusterFlags
-	userAddrs  []string
-	secretFile string
-	identity   string
+	userAddrs []string
+	identity  string
 }
 
 func (u *clientFlags) addFlags(cmd *cobra.Command) {
@@ -179,19 +178,14 @@ func (u *clientFlags) addFlags(cmd *cobra.Command) {
 		StringVar(&u.identity, "identity", "", "act as this user, which a session that was opened with an identity requires; takes the operator's certificate")
 }
 
-func (u *clientFlags) addSecretFlag(cmd *cobra.Command) {
-	cmd.Flags().
-		StringVar(&u.secretFile, "secret-file", "", "file with the session's secret; - is standard input (default: BATON_SECRET, else standard input)")
-}
-
-// dial connects a client to the cluster. If node is not empty, it connects only to that node.
-func (u *clientFlags) dial(ctx context.Context, node string) (*baton.Client, error) {
+// dial connects a client to the cluster.
+func (u *clientFlags) dial(ctx context.Context) (*baton.Client, error) {
 	choice := clusterChoiceOf(ctx)
 	if choice.refusal != nil {
 		return nil, choice.refusal
 	}
 	addrs := u.userAddrs
-	if len(addrs) == 0 || node != "" {
+	if len(addrs) == 0 {
 		var st admin.Status
 		if err := u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 			st, err = a.Status(ctx)
@@ -200,17 +194,10 @@ func (u *clientFlags) dial(ctx context.Context, node string) (*baton.Client, err
 			return nil, err
 		}
 		addrs = listUserAddrs(st)
-		if node != "" {
-			var err error
-			if addrs, err = findNodeAddrs(st, node); err != nil {
-				return nil, err
-			}
-		}
 	}
 	if err := checkAddrs("--user-addr", addrs); err != nil {
 		return nil, err
 	}
-	choice.name(ctx, u.addrs, u.pki)
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
 	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: u.pki, Credentials: u.createOpenToken})
@@ -235,37 +222,18 @@ func (u *clientFlags) createOpenToken(ctx context.Context, session string) (toke
 	return token, err
 }
 
-// findNodeAddrs returns the user address of the node with the given name or id, as a list.
-func findNodeAddrs(st admin.Status, node string) ([]string, error) {
-	var names []string
-	for _, n := range st.Nodes {
-		if n.Name == node || n.ID == node {
-			return []string{n.Endpoint.UserAddr()}, nil
-		}
-		names = append(names, n.Name)
-	}
-	return nil, usageError{fmt.Errorf("unknown node %q; the nodes are %s", node, strings.Join(names, ", ")), "baton"}
-}
-
 // readSessionSecret reads a session's secret from file if that is given, otherwise from
-// BATON_SECRET, otherwise from standard input.
+// BATON_SECRET.
 func (con *console) readSessionSecret(ctx context.Context, file string) ([]byte, error) {
-	text, given := con.Env("BATON_SECRET")
-	if file != "" || !given {
+	text, _ := con.Env("BATON_SECRET")
+	if file != "" {
 		var err error
-		if text, err = con.readSecret(ctx, cmp.Or(file, "-"), "session's secret"); err != nil {
+		if text, err = con.readSecret(ctx, file, "session's secret"); err != nil {
 			return nil, usageError{fmt.Errorf("--secret-file: %w", err), "baton session"}
 		}
 	}
-	text = strings.TrimSpace(text)
-	if text == "" {
-		return nil, usageError{
-			errors.New("a session's secret is required: set BATON_SECRET, or give --secret-file or standard input"),
-			"baton session",
-		}
-	}
-	secret, err := hex.DecodeString(text)
-	if err != nil || len(secret) != secretBytes && len(secret) != secretBytes+1 { // a narrowed secret has one more byte
+	secret, err := hex.DecodeString(strings.TrimSpace(text))
+	if err != nil || len(secret) != secretBytes {
 		return nil, usageError{
 			fmt.Errorf("a secret is %d hexadecimal digits, as `baton session open` prints them", 2*secretBytes),
 			"baton session",

@@ -107,7 +107,7 @@ func TestContract(t *testing.T) {
 		endpoint = "endpoint(host:s user_port:i mgmt_port:i)"
 		pause    = "pause_us(p50:i p99:i max:i)"
 		report   = "moved:i failed:i lost:i duplicated:i " + pause + " took_us:i"
-		wroteTo  = "epoch:i owner:s index:i"
+		readFrom = "epoch:i owner:s index:i"
 		load     = "ops:i ops_per_s:n latency_us(p50:i p90:i p99:i max:i) errors:i cpu_s:n"
 	)
 	check := func(want string, args ...string) map[string]any {
@@ -127,14 +127,14 @@ func TestContract(t *testing.T) {
 	status := check("cluster_id:s leader:s term:i applied_index:i feature_level:i healthy:b quorum:i failure_tolerance:i "+
 		"sessions(total:i attached:i migrating:i) byte_budget(used:i limit:i) nodes(name:s id:s incarnation:i roles:l voter:b state:s "+
 		endpoint+" sessions:i attached:i lease_left_us:i applied_index:i fsync_p99_us:i gossip:s last_contact_us:i version:s)", "status")
-	env["BATON_SECRET"] = check("id:s secret:s owner:s epoch:i", "session", "open", "--id", "s", "--node", "n1", "--ttl", "1h")["secret"].(string)
-	check(wroteTo, "session", "put", "s", "k", "v")
-	check("value:s found:b "+wroteTo, "session", "get", "s", "k")
+	check("id:s secret:s owner:s epoch:i", "session", "open", "--id", "s", "--node", "n1", "--ttl", "1h")
+	check("id:s key:s", "session", "put", "s", "k", "v")
+	check("value:s found:b "+readFrom, "session", "get", "s", "k")
 	check("id:s epoch:i owner:s contents(keys(key:s bytes:i))", "session", "show", "s", "--all-keys")
-	check("found:b "+wroteTo, "session", "delete", "s", "k")
-	check(wroteTo, "session", "put", "s", "n", "1")
-	check("reply:i "+wroteTo, "session", "call", "s", "echo", "7", "--query")
-	check(wroteTo, "session", "call", "s", "kv.push", `{"a":1}`)
+	check("id:s key:s found:b", "session", "delete", "s", "k")
+	check("id:s key:s", "session", "put", "s", "n", "1")
+	check("reply:i", "session", "call", "s", "echo", "7", "--query")
+	check("", "session", "call", "s", "kv.push", `{"a":1}`)
 	check("name:s role:s prefix:s permission:s token:s at:t expires_in_us:i", "token", "create", "shop", "--prefix", "cart:", "--ttl", "1h")
 	check("name:s role:s prefix:s permission:s at:t expires_in_us:i", "token", "list")
 	check("name:s role:s", "token", "revoke", "shop")
@@ -151,8 +151,7 @@ func TestContract(t *testing.T) {
 	check("migration:i state:s from:s to:s epoch:i pause_us:i steps(state:s at:t took_us:i)", "migrate", "s", "--to", "n2")
 	check("migration:i state:s from:s to:s epoch:i steps:l", "moves")
 	check("changes(epoch:i owner:s incarnation:i from:s index:i at:t reason:s by:s migration:i pause_us:i)", "session", "show", "s")
-	delete(env, "BATON_SECRET")
-	check("value:s found:b "+wroteTo, "session", "get", "s", "n")
+	check("value:s found:b "+readFrom, "session", "get", "s", "n")
 	check("acts(act:s detail:s by:s at:t index:i times:i)", "session", "show", "s")
 	check("byte_budget(used:i limit:i) lease_us:i own_tuning(sleep_after_us:i spread:b) backup(target:s retain_us:i)", "settings")
 	check("byte_budget(used:i limit:i) lease_us:i", "settings", "set", "byte-budget=6GiB")

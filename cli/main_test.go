@@ -181,7 +181,6 @@ func TestCommandsOnACluster(t *testing.T) {
 
 	opened := run(exitOK, "session", "open", "--id", "s1", "--node", "n2", "--json")
 	is(opened, "owner", "n2")
-	env["BATON_SECRET"] = opened.fields(t)["secret"].(string)
 	run(exitOK, "session", "put", "s1", "k", "v", "--json")
 	got := run(exitOK, "session", "get", "s1", "k", "--json")
 	is(got, "value", "v")
@@ -257,18 +256,10 @@ func TestCommandsOnACluster(t *testing.T) {
 	ledger := filepath.Join(t.TempDir(), "ledger")
 	bench := run(exitOK, "bench", "--op", "mixed", "--clients", "4", "--conns", "2", "--duration", "300ms", "--ledger", ledger, "--json")
 	is(bench, "errors", 0.0)
-	delete(env, "BATON_SECRET")
 	checked := run(exitOK, "verify", "--ledger", ledger, "--json")
 	is(checked, "lost", 0.0)
 	is(checked, "duplicated", 0.0)
 
-	wrong := runBaton(env, strings.Repeat("00", secretBytes), "session", "get", "s1", "n", "--secret-file", "-", "--json")
-	if wrong.code != exitRefused {
-		t.Errorf("a wrong secret: exit code %d: %s%s", wrong.code, wrong.stdout, wrong.stderr)
-	} else if e := wrong.fields(t)["error"].(map[string]any); e["code"] != "bad_secret" {
-		t.Errorf("a wrong secret: %v", e)
-	}
-	env["BATON_SECRET"] = opened.fields(t)["secret"].(string)
 	run(exitOK, "session", "close", "s1", "--json")
 	run(exitRefused, "session", "show", "s1", "--json")
 }
@@ -384,7 +375,6 @@ func TestSecretSources(t *testing.T) {
 	for name, err := range map[string]error{
 		"file":        read(nil, "", file),
 		"environment": read(map[string]string{"BATON_SECRET": hexa}, "", ""),
-		"stdin":       read(nil, hexa+"\n", ""),
 		"stdin by -":  read(map[string]string{"BATON_SECRET": "no"}, hexa, "-"),
 	} {
 		if err != nil {
@@ -393,8 +383,8 @@ func TestSecretSources(t *testing.T) {
 	}
 	for name, err := range map[string]error{
 		"nothing":     read(nil, "", ""),
-		"no hex":      read(nil, "secret", ""),
-		"too short":   read(nil, "0a", ""),
+		"no hex":      read(nil, "secret", "-"),
+		"too short":   read(nil, "0a", "-"),
 		"no file":     read(nil, "", file+".not"),
 		"bad setting": read(map[string]string{"BATON_SECRET": "no"}, hexa, ""),
 	} {

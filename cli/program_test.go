@@ -52,7 +52,7 @@ func TestInterruptedCommands(t *testing.T) {
 	}
 	defer mute.Close()
 	for _, args := range [][]string{
-		{"session", "put", "cart-7", "colour", "red"},
+		{"session", "open", "--secret-file", "-"},
 		{"status", "--timeout", "1h"},
 		{"status", "--wait-healthy", "1h"},
 	} {

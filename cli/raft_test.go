@@ -92,8 +92,7 @@ func TestServersChange(t *testing.T) {
 	status(3, 1)
 
 	// A session of the node that leaves goes on elsewhere.
-	opened := run(exitOK, "session", "open", "--id", "s", "--node", victim.Name, "--json").fields(t)
-	env["BATON_SECRET"] = opened["secret"].(string)
+	run(exitOK, "session", "open", "--id", "s", "--node", victim.Name)
 	run(exitOK, "session", "put", "s", "k", "v")
 	run(exitOK, "leave", victim.Name)
 	select {

@@ -92,7 +92,7 @@ func (d *disaster) data(n *localcluster.Node) string { return filepath.Join(d.Di
 func TestLostQuorum(t *testing.T) {
 	f := testCluster(t)
 	d := &disaster{f, t, map[string]string{"BATON_ADDR": strings.Join(f.MgmtAddrs(), ","), "BATON_PKI": f.PKI}}
-	d.env["BATON_SECRET"] = d.run(exitOK, "session", "open", "--id", "cart", "--json").fields(t)["secret"].(string)
+	d.run(exitOK, "session", "open", "--id", "cart")
 	d.run(exitOK, "session", "put", "cart", "colour", "red")
 	backup := filepath.Join(d.Dir, "sessions.snap")
 	saved := d.run(exitOK, "snapshot", "save", backup, "--json").fields(t)
@@ -121,7 +121,8 @@ func TestLostQuorum(t *testing.T) {
 	d.run(exitOK, "recover", "--data", d.data(survivor), "--yes")
 	d.alone(survivor)
 	got := d.run(exitOK, "session", "get", "cart", "colour", "--json").fields(t)
-	put := d.run(exitOK, "session", "put", "cart", "size", "M", "--json").fields(t)
+	d.run(exitOK, "session", "put", "cart", "size", "M")
+	put := d.run(exitOK, "session", "get", "cart", "size", "--json").fields(t)
 	after := d.run(exitOK, "status", "--json").fields(t)
 	if got["value"] != "blue" || d.number(put, "epoch") <= d.number(before, "epoch")+1<<31 || after["cluster_id"] == before["cluster_id"] {
 		t.Errorf("after the recovery: %v, %v; it was %v", got, after, before)
@@ -149,7 +150,8 @@ func TestLostQuorum(t *testing.T) {
 	d.run(exitOK, restore...)
 	d.alone(first)
 	last := d.run(exitOK, "session", "get", "cart", "colour", "--json").fields(t)
-	put = d.run(exitOK, "session", "put", "cart", "size", "L", "--json").fields(t)
+	d.run(exitOK, "session", "put", "cart", "size", "L")
+	put = d.run(exitOK, "session", "get", "cart", "size", "--json").fields(t)
 	restored := d.run(exitOK, "status", "--json").fields(t)
 	if last["value"] != "red" || d.number(put, "epoch") <= d.number(after, "epoch") ||
 		restored["cluster_id"] == before["cluster_id"] || restored["cluster_id"] == after["cluster_id"] {

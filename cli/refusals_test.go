@@ -76,9 +76,8 @@ func TestRolesLimitCommands(t *testing.T) {
 		changed[name] = value
 		return changed
 	}
-	holder := with("BATON_SECRET", strings.Repeat("ab", secretBytes))
-	holder.expect(t, exitOK, "session open --id s")
-	holder.expect(t, exitOK, "session put s name Lovelace")
+	m.expect(t, exitOK, "session open --id s")
+	m.expect(t, exitOK, "session put s name Lovelace")
 
 	for _, role := range []string{"read-only", "backup"} {
 		m.expect(t, exitOK, "token create "+role+" --role "+role)
@@ -91,6 +90,8 @@ func TestRolesLimitCommands(t *testing.T) {
 		for _, line := range []string{
 			"token create shop", "token create s --role open", "token create --role join",
 			"token revoke shop", "token revoke --kind operator " + role, "token revoke --kind join " + strings.Repeat("00", 16),
+			"session open", "session get s name", "session put s name Byron", "session delete s name", "session items s notes",
+			"session call s echo 1", "session call s echo 1 --query", "session close s",
 			"session show s --all-keys", "session show s --key-prefix n", "export --session s",
 			"clients disconnect --all --session s", "clients disconnect --client 00 --session s",
 			"moves pause 1", "moves cancel 1", "migrate --connection 1 --node n1", "leave n1", "leave --dead n1",
@@ -108,7 +109,6 @@ func TestRolesLimitCommands(t *testing.T) {
 	m.expect(t, exitOK, "snapshot save b.snap")
 	m.expect(t, exitFailed, "snapshot verify b.snap --since 2026-03-01T14:05:00Z", "continuous backup")
 	m.expect(t, exitUsage, "snapshot verify b.snap --live", "continuous backup")
-	with("BATON_SECRET", strings.Repeat("cd", secretBytes)).expect(t, exitRefused, "session show s --all-keys --json", "bad_secret")
 
 	m.expect(t, exitOK, "token create other --role open --identity ada", "it opens session other")
 	m.expect(t, exitOK, "session show s --key-prefix n", `key "name"`)

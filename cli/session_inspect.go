@@ -135,7 +135,7 @@ type shownJSON struct {
 // sessionShow is the command "session show".
 type sessionShow struct {
 	con       *console
-	client    clientFlags
+	cluster   clusterFlags
 	allKeys   bool
 	keyPrefix string
 }
@@ -147,16 +147,15 @@ func newSessionShowCmd(con *console) *cobra.Command {
 		Short: "Show a session's clients, keys, pending work and owners, and what operators did to it",
 		Long: "Prints names and sizes, but no values. The session's user does not notice. For a session that has ended, it\n" +
 			"prints what operators did, and exits with 4.\n\n" +
-			"--all-keys and --key-prefix need the role admin. Without the session's secret, they are recorded as a read.",
+			"--all-keys and --key-prefix need the role admin, and are recorded as a read.",
 		Example: "  baton session show cart-7 --json\n  baton session show cart-7 --key-prefix item/",
 		Args:    cobra.ExactArgs(1),
 	}
-	c.client.clusterFlags.addFlags(cmd)
-	c.client.addSecretFlag(cmd)
+	c.cluster.addFlags(cmd)
 	cmd.Flags().BoolVar(&c.allKeys, "all-keys", false, fmt.Sprintf("list all keys, not only the first %d", admin.SessionKeysMax))
 	cmd.Flags().StringVar(&c.keyPrefix, "key-prefix", "", "list all keys that begin with this, and no others")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		return c.client.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return c.show(ctx, a, args[0]) })
+		return c.cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return c.show(ctx, a, args[0]) })
 	})
 	return cmd
 }
@@ -191,11 +190,7 @@ func (c *sessionShow) show(ctx context.Context, a *admin.Client, id string) erro
 
 // listKeys returns all keys of a session that begin with --key-prefix.
 func (c *sessionShow) listKeys(ctx context.Context, a *admin.Client, id string) ([]admin.KeySize, error) {
-	req, _, err := prepareRead(ctx, c.con, &c.client, admin.ReadRequest{ID: id, Prefix: c.keyPrefix})
-	if err != nil {
-		return nil, err
-	}
-	content, err := a.ReadSession(ctx, req)
+	content, err := a.ReadSession(ctx, admin.ReadRequest{ID: id, Prefix: c.keyPrefix})
 	keys := []admin.KeySize{}
 	for _, k := range content.Keys {
 		keys = append(keys, admin.KeySize{Key: k.Key, Bytes: k.Bytes})

@@ -18,10 +18,7 @@ import (
 const itemsListed = 100
 
 func newSessionItemsCmd(con *console) *cobra.Command {
-	var (
-		u   clientFlags
-		req admin.ItemsRequest
-	)
+	var req admin.ItemsRequest
 	cmd := &cobra.Command{
 		Use:     "items ID COLLECTION",
 		Short:   "Print a page of a session's list or map",
@@ -29,29 +26,16 @@ func newSessionItemsCmd(con *console) *cobra.Command {
 		Example: "  baton session items chat:7 messages --reverse --limit 10\n  baton session items doc:7 blocks --prefix a --after a7 --json",
 		Args:    cobra.ExactArgs(2),
 	}
-	u.clusterFlags.addFlags(cmd)
-	u.addSecretFlag(cmd)
 	f := cmd.Flags()
 	f.StringVar(&req.After, "after", "", "only greater keys, or higher numbers")
 	f.StringVar(&req.Before, "before", "", "only lower keys or numbers")
 	f.StringVar(&req.Prefix, "prefix", "", "only keys of a map that begin with this")
 	f.BoolVar(&req.Reverse, "reverse", false, "begin with the last item of a list")
 	f.IntVar(&req.Limit, "limit", itemsListed, "at most this many, up to 1000")
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		read, _, err := prepareRead(ctx, con, &u, admin.ReadRequest{})
-		if err != nil {
-			return err
-		}
-		req.ID, req.Collection, req.SecretHash = args[0], args[1], read.SecretHash
-		return u.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			page, err := a.ReadItems(ctx, req)
-			if err == nil {
-				printItems(con, page, req.Reverse)
-			}
-			return err
-		})
-	})
-	return cmd
+	return bindAdminCall(con, cmd, func(ctx context.Context, a *admin.Client, args []string) (admin.ItemPage, error) {
+		req.ID, req.Collection = args[0], args[1]
+		return a.ReadItems(ctx, req)
+	}, func(con *console, page admin.ItemPage) { printItems(con, page, req.Reverse) })
 }
 
 // itemJSON is one line of `session items --json`. A value that is not valid UTF-8 is in Base64 instead of Value.

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"bytes"
+	"encoding/hex"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,8 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/operator/restore"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // expect runs a command line whose words have no spaces, and checks its exit code and parts of its output.
@@ -23,10 +28,24 @@ func (m machine) expect(t *testing.T, code int, line string, parts ...string) re
 	return r
 }
 
+// resume attaches a client to a session with a secret in hexadecimal, and closes the client.
+func (m machine) resume(t *testing.T, certs, id, secret string) error {
+	t.Helper()
+	status := decodeLines[admin.Status](t, m.expect(t, exitOK, "status --json"))[0]
+	client, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: listUserAddrs(status), PKI: certs})
+	rig.Must(t, err)
+	defer client.Close()
+	raw, err := hex.DecodeString(secret)
+	rig.Must(t, err)
+	_, err = client.Resume(rig.Context(t), id, raw)
+	return err
+}
+
 func TestRestoreSessionsFromEncryptedBackup(t *testing.T) {
 	t.Chdir(t.TempDir())
 	m := newMachine(t)
-	out, _ := m.start(t, "--init", "--name", "n1")
+	certs := filepath.Join(t.TempDir(), "pki")
+	out, _ := m.start(t, "--init", "--name", "n1", "--pki", certs)
 	nextField(t, out, "mgmt_addr")
 	m = machine{"XDG_STATE_HOME": m["XDG_STATE_HOME"]} // without the node's addresses
 	m["BATON_TIMEOUT"] = "1m"
@@ -65,8 +84,11 @@ func TestRestoreSessionsFromEncryptedBackup(t *testing.T) {
 	m.expect(t, exitRefused, "session show cart-1")
 	restored := decodeLines[restore.Outcome](t, m.expect(t, exitOK, "session restore --prefix cart- --json"+from, "skipped cart-2"))
 	m.expect(t, exitOK, "session get cart-2 name", "Babbage")
-	m.expect(t, exitRefused, "session put cart-1 n 1")
-	m["BATON_SECRET"] = restored[0].Secret
+	if err := m.resume(t, certs, "cart-1", m["BATON_SECRET"]); !errors.Is(err, baton.ErrBadSecret) {
+		t.Errorf("the former secret of a restored session: %v", err)
+	}
+	rig.Must(t, m.resume(t, certs, "cart-1", restored[0].Secret))
+	rig.Must(t, m.resume(t, certs, "cart-2", m["BATON_SECRET"]))
 	m.expect(t, exitOK, "session get cart-1 name", "Lovelace")
 	m.expect(t, exitOK, "session put cart-1 name Byron")
 	m.expect(t, exitOK, "session restore --prefix cart- --as old-"+from, "cart-2 as old-2")

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"io"
 	"maps"
@@ -51,7 +50,6 @@ func TestUndoOfAnInterruptedRestore(t *testing.T) {
 	s.openCarts(t, 4)
 	s.expect(t, exitOK, "snapshot save b.snap")
 	s.expect(t, exitOK, "session close "+cartID(0))
-	s.machine["BATON_SECRET"] = hex.EncodeToString(shopSecret)
 	for _, n := range []int{1, 3} {
 		s.expect(t, exitOK, "session call "+cartID(n)+" write 7")
 	}
@@ -91,7 +89,9 @@ func TestUndoOfAnInterruptedRestore(t *testing.T) {
 	if got := s.export(t, ""); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)
 	}
-	s.expect(t, exitOK, "session get "+cartID(3)+" last", "8") // with its former secret
+	s.expect(t, exitOK, "session get "+cartID(3)+" last", "8")
+	_, err = s.client.Resume(t.Context(), cartID(3), shopSecret)
+	rig.Must(t, err)
 }
 
 // TestExportAndUndoWithCells exports in the middle of a handoff, and then undoes a restore in both cells.
@@ -143,7 +143,6 @@ func TestExportAndUndoWithCells(t *testing.T) {
 	calls.Wait()
 	s.await(t, "cells balance")
 
-	s.machine["BATON_SECRET"] = hex.EncodeToString(shopSecret)
 	for id := range want {
 		s.expect(t, exitOK, "session call "+id+" write 7")
 	}

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton/test/rig"
@@ -24,7 +23,6 @@ func TestRehearsalLeavesNoTrace(t *testing.T) {
 	rig.Must(t, err)
 	m, stop := startForCommands(t, newMachine(t), "--init", "--name", "n1", "--set=backup-to="+dir, "--set=backup-interval=1s")
 	m.expect(t, exitOK, "snapshot keygen key")
-	m["BATON_SECRET"] = strings.Repeat("ab", secretBytes)
 	m.await(t, "status", "no write is waiting")
 	m.expect(t, exitOK, "session open --id cart")
 	m.expect(t, exitOK, "session put cart name Lovelace")

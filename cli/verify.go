@@ -209,7 +209,7 @@ func printVerdict(con *console, w io.Writer, v verdictJSON) {
 // state. It ignores pushes, because pushes that arrived after the ledger was written are missing
 // from it. unread is set if a session could not be checked because the cluster was unreachable.
 func (u *clientFlags) checkLedger(ctx context.Context, h checker.History) (found checker.Findings, unread, err error) {
-	c, err := u.dial(ctx, "")
+	c, err := u.dial(ctx)
 	if err != nil {
 		return found, nil, err
 	}

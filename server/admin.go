@@ -54,7 +54,7 @@ func (n *Node) openOperator(context.Context) error {
 		Services:          n.services,
 		Clock:             n.cfg.Clock,
 		Log:               n.cfg.Log,
-		CloseLife:         n.backend.CloseLife,
+		Sessions:          n.backend,
 		ForgetAfter:       n.cfg.ReplaceDeadAfter,
 		Tuning:            n.tuning(),
 		OwnTuning:         n.cfg.ownTuning(),

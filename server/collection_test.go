@@ -70,8 +70,7 @@ func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 			{admin.ItemsRequest{Collection: "notes", Limit: 2}, "1=b1 2=a1 true"},
 			{admin.ItemsRequest{Collection: "notes", After: "2"}, "3=a2 false"},
 			{admin.ItemsRequest{Collection: "notes", Before: "3", Reverse: true}, "2=a1 1=b1 false"},
-			{admin.ItemsRequest{Collection: "numbers", Prefix: "a", SecretHash: admin.HashSecret(s.Secret())}, "a1=2 a2=3 false"},
-			{admin.ItemsRequest{Collection: "numbers", SecretHash: admin.HashSecret(nil)}, "bad_secret"},
+			{admin.ItemsRequest{Collection: "numbers", Prefix: "a"}, "a1=2 a2=3 false"},
 			{admin.ItemsRequest{Collection: "notes", After: "a"}, "bad_request"},
 			{admin.ItemsRequest{Collection: "nothing"}, "key_not_found"},
 		} {

@@ -24,23 +24,17 @@ func TestOperatorWithoutASecret(t *testing.T) {
 	rig.Must(t, err)
 	_, err = s.Put(ctx, "colour", []byte("red"))
 	rig.Must(t, err)
-	for _, secret := range [][]byte{nil, s.Secret()} {
-		req := admin.ReadRequest{ID: "a", Key: "colour"}
-		if secret != nil {
-			req.SecretHash = admin.HashSecret(secret)
-		}
-		got, err := op.ReadSession(ctx, req)
-		rig.Must(t, err)
-		if len(got.Keys) != 1 || string(got.Keys[0].Value) != "red" || got.Owner != s.Owner().Name {
-			t.Fatalf("read %+v", got)
-		}
+	got, err := op.ReadSession(ctx, admin.ReadRequest{ID: "a", Key: "colour"})
+	rig.Must(t, err)
+	if len(got.Keys) != 1 || string(got.Keys[0].Value) != "red" || got.Owner != s.Owner().Name {
+		t.Fatalf("read %+v", got)
 	}
-	_, err = op.ReadSession(
-		ctx,
-		admin.ReadRequest{ID: "a", SecretHash: admin.HashSecret(nil)},
-	)
-	if wire.CodeOf(err) != wire.Code_BAD_SECRET {
-		t.Fatalf("with another secret: %v", err)
+	rig.Must(t, op.PutKey(ctx, "a", "colour", []byte("green")))
+	if v, err := s.Get(ctx, "colour"); err != nil || string(v.Value) != "green" {
+		t.Fatalf("the user reads %q, %v", v.Value, err)
+	}
+	if _, err := op.CallSession(ctx, admin.CallRequest{ID: "a", Method: wire.AckMethod}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+		t.Fatalf("a call of Baton's own method: %v", err)
 	}
 	if _, err = s.Put(ctx, "colour", []byte("blue")); err != nil {
 		t.Fatalf("the user after the operator's reads: %v", err)
@@ -73,7 +67,10 @@ func TestOperatorWithoutASecret(t *testing.T) {
 	for _, a := range e.Acts {
 		acts = append(acts, fmt.Sprint(a.Act, " by ", a.By))
 	}
-	if !slices.Equal(acts, []string{"read by admin", "disconnect by admin", "disconnect by admin", "close by admin (ann)"}) ||
+	if !slices.Equal(
+		acts,
+		[]string{"read by admin", "call by admin", "disconnect by admin", "disconnect by admin", "close by admin (ann)"},
+	) ||
 		e.Gone != "session_closed" {
 		t.Fatalf("acts %q, gone %q", acts, e.Gone)
 	}

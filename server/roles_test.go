@@ -99,7 +99,8 @@ func TestAuditLog(t *testing.T) {
 	secret := randomBytes(wire.SecretBytes)
 	_, _ = job.Status(ctx)
 	_, _ = job.ReadSession(ctx, admin.ReadRequest{ID: "cart"})
-	_, _ = op.ReadSession(ctx, admin.ReadRequest{ID: "none", Values: true, SecretHash: secret})
+	_, _ = op.ReadSession(ctx, admin.ReadRequest{ID: "none", Values: true})
+	_ = op.PutKey(ctx, "cart", "k", secret)
 	_, _ = op.ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: "cart", Secret: secret, By: "somebody else"})
 	_, _ = job.SaveSnapshot(ctx, io.Discard)
 
@@ -108,6 +109,8 @@ admin admin /v1/operators/create map[name:nightly role:backup] ok
 nightly backup /v1/sessions/read map[] permission_denied
 admin admin /v1/sessions/read map[id:none values:true] started
 admin admin /v1/sessions/read map[id:none values:true] unknown_session
+admin admin /v1/sessions/call map[id:cart method:kv.put] started
+admin admin /v1/sessions/call map[id:cart method:kv.put] ok
 admin admin /v1/sessions/replace-secret map[session:cart] started
 admin admin /v1/sessions/replace-secret map[session:cart] ok
 nightly backup /v1/backup map[] started

@@ -1,18 +1,19 @@
 package operator
 
 import (
+	"cmp"
 	"context"
-	"crypto/subtle"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/store"
 )
 
-// An operator may read, close and disconnect any session without its secret. Each such act is
+// An operator may read, call, close and disconnect any session without its secret. Each such act is
 // committed to the log before it is executed, so that the audit trail is complete.
 
 // CommitAuditRecord commits the audit record of an act, and returns the session that the act is meant for. It fails
@@ -51,22 +52,13 @@ func (o *Operator) listAuditRecords(session string) []admin.OperatorAct {
 // readSession returns keys of a session from the replicated state, without involving the
 // owner. The read is linearizable because loadSession catches up with the log.
 func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admin.SessionContent, error) {
-	if len(req.SecretHash) == 0 {
-		detail := req.Key
-		if detail == "" {
-			detail = req.Prefix + "*"
-		}
-		note := &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}
-		if _, err := CommitAuditRecord(ctx, o.cfg.Group, note); err != nil {
-			return admin.SessionContent{}, err
-		}
+	note := &wire.NoteAct{Session: req.ID, Act: "read", Detail: cmp.Or(req.Key, req.Prefix+"*"), By: req.By}
+	if _, err := CommitAuditRecord(ctx, o.cfg.Group, note); err != nil {
+		return admin.SessionContent{}, err
 	}
 	row, sum, _, err := o.loadSession(ctx, req.ID)
 	if err != nil {
 		return admin.SessionContent{}, err
-	}
-	if len(req.SecretHash) > 0 && subtle.ConstantTimeCompare(req.SecretHash, row.GetSecretHash()) != 1 {
-		return admin.SessionContent{}, wire.Errorf(wire.Code_BAD_SECRET, "the secret is not that of session %q", req.ID)
 	}
 	out := admin.SessionContent{
 		ID:         req.ID,
@@ -99,6 +91,46 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 	return out, nil
 }
 
+// openSession opens a session. A node owns the sessions that it opens if it can, so the preferred owner gets the request.
+func (o *Operator) openSession(ctx context.Context, req admin.OpenRequest) (out admin.OpenedSession, err error) {
+	if req.TTLUS < 0 || req.TTLUS > wire.TTLNever.Microseconds() {
+		return out, wire.ErrBadTTL
+	}
+	if req.Node != "" {
+		owner, _, err := o.cells.findWorker(req.Node)
+		if err != nil {
+			return out, err
+		}
+		req.Node = ""
+		out, err = forward(ctx, o.cfg.Roster.Peers, mgmtAddr(owner), admin.MethodOpenSession, req)
+		if wire.CodeOf(err) != wire.Code_NOT_LEADER { // otherwise that node is down or starting, and has done nothing
+			return out, err
+		}
+	}
+	out.ID, out.Secret, err = o.cfg.Sessions.OpenSession(ctx, backend.SessionOptions{
+		ID: req.ID, Secret: req.Secret, TTL: time.Duration(req.TTLUS) * time.Microsecond, Shared: req.Shared, Identity: req.Identity,
+	})
+	return out, err
+}
+
+// callSession runs a method as the node's own application would.
+func (o *Operator) callSession(ctx context.Context, req admin.CallRequest) ([]byte, error) {
+	if err := backend.CheckMethod(req.Method); err != nil {
+		return nil, err
+	}
+	if len(req.Payload) > wire.ValueBytesMax {
+		return nil, wire.Errorf(wire.Code_REQUEST_TOO_LARGE, "a payload has at most %d bytes", wire.ValueBytesMax)
+	}
+	act, run := "call", o.cfg.Sessions.Call
+	if req.Query {
+		act, run = "query", o.cfg.Sessions.Query
+	}
+	if _, err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: act, Detail: req.Method, By: req.By}); err != nil {
+		return nil, err
+	}
+	return run(ctx, req.ID, req.Method, req.Payload)
+}
+
 // closeSession has the owner close the session, because the owner answers queries until it knows of the close (P4).
 func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (struct{}, error) {
 	life, err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "close", By: req.By})
@@ -106,5 +138,5 @@ func (o *Operator) closeSession(ctx context.Context, req admin.SessionAct) (stru
 		return struct{}{}, err
 	}
 	o.cfg.Log.Info("an operator closes a session", "session", req.ID, "by", req.By)
-	return struct{}{}, o.cfg.CloseLife(ctx, req.ID, life)
+	return struct{}{}, o.cfg.Sessions.CloseLife(ctx, req.ID, life)
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/baton-cluster/baton/internal/observe/history"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/membership"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -113,15 +114,14 @@ type Config struct {
 	State     State
 	// CatchUp returns when State has all entries that were committed before. It fails with
 	// UNAVAILABLE if no quorum is reached within a few seconds.
-	CatchUp  func(context.Context) error
-	Director Director
-	Keys     Keys
-	Trust    *trust.Registry
-	Levels   Levels
-	Access   Access
-	Failures Failures
-	// CloseLife is that of backend.Caller.
-	CloseLife func(ctx context.Context, session string, life wire.Life) error
+	CatchUp   func(context.Context) error
+	Director  Director
+	Keys      Keys
+	Trust     *trust.Registry
+	Levels    Levels
+	Access    Access
+	Failures  Failures
+	Sessions  *backend.Caller
 	Histories *history.Reader
 	Local     Local
 	Roster    *roster.Roster

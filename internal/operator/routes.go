@@ -47,6 +47,8 @@ func (o *Operator) addRoutes() {
 	addSessionRoute(o, admin.MethodReadItems, o.readItems, func(r admin.ItemsRequest) string { return r.ID })
 	addSessionRoute(o, admin.MethodRetryFailures, o.resolveFailures("retry", Failures.RetryFailure), sessionOfFailureRequest)
 	addSessionRoute(o, admin.MethodDiscardFailures, o.resolveFailures("discard", Failures.DiscardFailure), sessionOfFailureRequest)
+	addRoute(o, admin.MethodOpenSession, whenServing(o, o.openSession))
+	addSessionRoute(o, admin.MethodCallSession, o.callSession, func(r admin.CallRequest) string { return r.ID })
 	addSessionRoute(o, admin.MethodCloseSession, o.closeSession, func(r admin.SessionAct) string { return r.ID })
 	addRoute(o, admin.MethodReplaceSecret, access.ReplaceSecret)
 	addRestoreRoutes(o)

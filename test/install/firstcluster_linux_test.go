@@ -93,16 +93,15 @@ func TestFirstCluster(t *testing.T) {
 	}
 	cluster := first.awaitVoters(3).ClusterID
 
-	opened := decode[struct{ Secret string }](t, second.run("baton session open --id cart --node m1 --json"))
+	second.run("baton session open --id cart --node m1")
 	tally := "" // a mark for each write
 	increment := func(m *machine) {
 		t.Helper()
-		session := "BATON_SECRET=" + opened.Secret + " baton session "
-		if got := decode[struct{ Value string }](t, m.run(session+"get cart items --json")).Value; got != tally {
+		if got := decode[struct{ Value string }](t, m.run("baton session get cart items --json")).Value; got != tally {
 			t.Fatalf("the tally is %q, want %q", got, tally)
 		}
 		tally += "x"
-		m.run(session + "put cart items " + tally)
+		m.run("baton session put cart items " + tally)
 	}
 	increment(third)
 	for i, m := range machines {
