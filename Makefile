@@ -81,7 +81,7 @@ PACKAGES_AT_ONCE ?= 3
 CONCURRENT = ./internal/worker ./internal/client ./rpcnet/... ./internal/gateway/web ./internal/env/gopool
 
 # Packages whose tests start nodes. make test neither runs nor links them.
-NODE_PACKAGES = ./server ./cluster ./cli ./examples/agent ./internal/gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
+NODE_PACKAGES = ./server ./cluster ./cli ./backend ./examples/agent ./examples/logins ./internal/gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
 
 MODULE = github.com/baton-cluster/baton
 TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...))
@@ -107,7 +107,7 @@ race: ## the worker, the client and their connections under the race detector
 # These suites often leave a processor idle. They run one at a time.
 WAITING = test-python-quick test-sdk check-web test-all race
 # These, and the package of the simulation, have no deadlines in real time. They run beside WAITING at a low priority.
-COMPUTING = vet fmt-check $(LINT) check-sim
+COMPUTING = vet build-windows fmt-check $(LINT) check-sim
 
 # With -o, make does not build again what an earlier step has built; test-sdk builds the SDK.
 .PHONY: check
@@ -152,6 +152,10 @@ race-others: ## the race detector on the packages that make race leaves out, if 
 .PHONY: vet
 vet: ## go vet in all modules
 	@set -e; for m in $(MODULES); do (cd $$m && $(GO) vet $(FEWER_GCS) ./...); done
+
+.PHONY: build-windows
+build-windows: ## compile the Go clients for Windows
+	GOOS=windows $(GO) build $(FEWER_GCS) . ./admin ./backend
 
 .PHONY: lint
 lint: ## staticcheck in all modules, and go vet for macOS

@@ -25,7 +25,7 @@ func TestClientLinksNoServer(t *testing.T) {
 		module + "/internal/worker",
 		module + "/internal/gateway",
 	}
-	for _, pkg := range []string{".", "./admin"} {
+	for _, pkg := range []string{".", "./admin", "./backend", "./examples/logins"} {
 		out, err := exec.Command("go", "list", "-deps", pkg).Output()
 		rig.Must(t, err)
 		for dep := range strings.FieldsSeq(string(out)) {

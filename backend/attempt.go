@@ -1,0 +1,134 @@
+package backend
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/measure/tracing"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// responseBytesMax is more than any response of a node has.
+	responseBytesMax = 16 << 20
+	// responseTime is the most by which a node's deadline precedes the caller's, so that the node's error arrives in time.
+	responseTime = 250 * time.Millisecond
+)
+
+// request is a request of the HTTP API, which all its attempts share.
+type request struct {
+	method  string
+	path    string // follows /v1/sessions
+	session string // empty for a list
+	key     string // the idempotency key of a write
+	body    []byte
+	// progressed is set whenever an attempt receives bytes of a successful response.
+	progressed atomic.Bool
+}
+
+// attempt is one HTTP exchange with a node. The method run sets its outcome.
+type attempt struct {
+	node int
+
+	header    http.Header // nil without a response
+	body      []byte
+	err       error
+	temporary bool // another attempt may succeed
+}
+
+func (a *attempt) run(ctx context.Context, c *Client, req *request) {
+	url := c.urls[a.node]
+	resp, body, err := c.exchange(ctx, url, req)
+	if err != nil {
+		a.err = wire.Errorf(wire.Code_UNAVAILABLE, "cannot reach %s: %w", url, err)
+		a.temporary = true
+		return
+	}
+	a.header = resp.Header
+	// A web server at a wrong URL may respond to everything with a page, which must not count as a write.
+	isData := strings.HasPrefix(resp.Header.Get("Content-Type"), "application/")
+	if resp.StatusCode == http.StatusNoContent || resp.StatusCode < http.StatusMultipleChoices && isData {
+		a.body = body
+		return
+	}
+	a.temporary, a.err = decodeError(url, resp.StatusCode, body)
+}
+
+// retryAfter returns the delay that the response asks for, or 0.
+func (a *attempt) retryAfter() time.Duration {
+	seconds, _ := strconv.ParseUint(a.header.Get("Retry-After"), 10, 16) // 0 unless it is a number
+	return time.Duration(seconds) * time.Second
+}
+
+// exchange sends a request once, and reads the whole response. It follows no redirect. ctx must have a deadline.
+func (c *Client) exchange(ctx context.Context, url string, req *request) (*http.Response, []byte, error) {
+	out, err := http.NewRequestWithContext(ctx, req.method, url+"/v1/sessions"+req.path, bytes.NewReader(req.body))
+	if err != nil {
+		return nil, nil, err
+	}
+	deadline, _ := ctx.Deadline()
+	left := time.Until(deadline)
+	left -= min(left/10, responseTime)
+	out.Header.Set("Baton-Timeout-Ms", strconv.FormatInt(max(left.Milliseconds(), 1), 10))
+	out.Header.Set("Authorization", c.authorization)
+	out.Header.Set("Content-Type", "application/octet-stream")
+	if req.key != "" {
+		out.Header.Set("Idempotency-Key", req.key)
+	}
+	if parent := tracing.FromContext(ctx); parent != "" {
+		out.Header.Set("Traceparent", parent)
+	}
+	resp, err := c.transport.RoundTrip(out)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer resp.Body.Close()
+	var reader io.Reader = http.MaxBytesReader(nil, resp.Body, responseBytesMax)
+	if resp.StatusCode == http.StatusOK {
+		reader = progressReader{reader, &req.progressed}
+	}
+	body, err := io.ReadAll(reader)
+	return resp, body, err
+}
+
+// progressReader sets a flag after each read.
+type progressReader struct {
+	reader     io.Reader
+	progressed *atomic.Bool
+}
+
+func (r progressReader) Read(p []byte) (int, error) {
+	defer r.progressed.Store(true)
+	return r.reader.Read(p)
+}
+
+// decodeError returns the error in a response from a node or from a proxy.
+func decodeError(url string, status int, body []byte) (temporary bool, _ error) {
+	var e struct {
+		Code      string `json:"code"`
+		Message   string `json:"message"`
+		AppCode   string `json:"app_code"`
+		Retryable bool   `json:"retryable"`
+	}
+	if json.Unmarshal(body, &e) != nil || e.Code == "" {
+		// A proxy that is starting has no routes yet, and responds with 404.
+		temporary = status >= http.StatusInternalServerError || status == http.StatusNotFound ||
+			status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
+		return temporary, wire.Errorf(wire.Code_UNAVAILABLE, "HTTP status %d from %s is not Baton's response: check the URL", status, url)
+	}
+	if e.AppCode != "" && e.AppCode != e.Message {
+		return false, wire.AppError(e.AppCode, e.Message)
+	}
+	code, ok := wire.CodeNamed(e.Code)
+	if !ok {
+		return e.Retryable, wire.Errorf(wire.Code_INTERNAL, "%s: %s", e.Code, e.Message)
+	}
+	return e.Retryable || code == wire.Code_REQUEST_TIMEOUT, &wire.Error{Code: code, Message: e.Message}
+}

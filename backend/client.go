@@ -1,0 +1,95 @@
+// Package backend lets a web server, or other trusted code, use sessions with an API token.
+//
+// It sends requests to the HTTP API of nodes that were started with --web. It attaches to no session, so any number of
+// goroutines and processes can use one session at once. The authorization hooks of session types do not apply to it.
+//
+// Each request is retried through crashes, moves and overloads until the deadline of its context, or for 15 seconds if
+// there is none, and takes effect once. It then fails with [baton.CodeDeadlineExceeded], and may have taken effect: see
+// [Session.WithKey]. A write is retried for at most nine minutes, because the cluster recognizes a repeat for ten.
+//
+// Every error has a [baton.Error] in its chain.
+package backend
+
+import (
+	"crypto/tls"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	connectTimeout = 10 * time.Second
+	// idleTimeout is shorter than a node's, so that no request is sent on a connection that the node is closing.
+	idleTimeout      = 25 * time.Second
+	idleConnsPerNode = 256
+)
+
+// Config says how to reach a cluster. Nodes and Token are required.
+type Config struct {
+	// Nodes has the URLs of nodes or of a proxy, such as "https://node-1.example.com:7400". Either all or none of them
+	// have https. If you list all nodes, requests go straight to their session's owner.
+	Nodes []string
+	// Token is an API token with the role backend. It is sent only to Nodes.
+	Token string
+	// TLS configures https. By default the client trusts the system's certificate authorities.
+	TLS *tls.Config
+}
+
+// Client is a back end's access to a cluster. It is safe for concurrent use, and a program needs only one.
+type Client struct {
+	urls          []string
+	authorization string
+	transport     *http.Transport
+	router        *router
+}
+
+// New returns a client, which connects when it is used. It fails with [baton.CodeBadRequest] if cfg is invalid.
+func New(cfg Config) (*Client, error) {
+	urls, err := parseURLs(cfg.Nodes)
+	if err != nil {
+		return nil, err
+	}
+	token := strings.TrimSpace(cfg.Token)
+	if !isHeaderValue(token) {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "set Token to a token from `baton token create NAME`")
+	}
+	// This transport speaks only HTTP/1, so a retry never shares the connection of an attempt that hangs.
+	transport := &http.Transport{
+		Proxy:               http.ProxyFromEnvironment,
+		DialContext:         (&net.Dialer{Timeout: connectTimeout}).DialContext,
+		TLSClientConfig:     cfg.TLS.Clone(),
+		TLSHandshakeTimeout: connectTimeout,
+		IdleConnTimeout:     idleTimeout,
+		MaxIdleConnsPerHost: idleConnsPerNode,
+		DisableCompression:  true,
+	}
+	return &Client{urls: urls, authorization: "Bearer " + token, transport: transport, router: newRouter(len(urls))}, nil
+}
+
+// Close closes the client's idle connections. Pending requests continue.
+func (c *Client) Close() { c.transport.CloseIdleConnections() }
+
+// parseURLs checks Config.Nodes, and returns the URLs without a final slash.
+func parseURLs(nodes []string) (urls []string, _ error) {
+	for _, node := range nodes {
+		u, err := url.Parse(strings.TrimSpace(node))
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(node, "?#@") {
+			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%q in Nodes is not a URL such as http://127.0.0.1:7400", node)
+		}
+		urls = append(urls, strings.TrimRight(u.String(), "/"))
+		if !strings.HasPrefix(urls[0], u.Scheme+":") {
+			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "use https for all Nodes: a retry would send the token in plain text")
+		}
+	}
+	if len(urls) == 0 {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "set Nodes to URLs such as http://127.0.0.1:7400")
+	}
+	return urls, nil
+}
+
+func isHeaderValue(s string) bool { return s != "" && !strings.ContainsFunc(s, unicode.IsControl) }
