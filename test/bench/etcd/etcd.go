@@ -146,12 +146,12 @@ type etcdLoad struct {
 	keys  []string
 }
 
-func (e *etcdSide) load(ctx context.Context, clients, conns, after int, value []byte) (load, error) {
+// connect returns a load without keys.
+func (e *etcdSide) connect(ctx context.Context, conns, after int, value []byte) (*etcdLoad, error) {
 	first, err := e.leader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	e.run++
 	l := &etcdLoad{value: string(value)}
 	for i := range conns {
 		c, err := e.dial(first + after + i)
@@ -161,6 +161,15 @@ func (e *etcdSide) load(ctx context.Context, clients, conns, after int, value []
 		}
 		l.conns = append(l.conns, c)
 	}
+	return l, nil
+}
+
+func (e *etcdSide) load(ctx context.Context, clients, conns, after int, value []byte) (load, error) {
+	l, err := e.connect(ctx, conns, after, value)
+	if err != nil {
+		return nil, err
+	}
+	e.run++
 	for i := range clients {
 		l.keys = append(l.keys, fmt.Sprintf("bench-%d-%d", e.run, i))
 		if err := l.put(ctx, i); err != nil {

@@ -36,9 +36,10 @@ const memberArg = "peer-member"
 
 // The operations of peers.
 const (
-	opPut  = "put"
-	opGet  = "get"
-	opEcho = "echo"
+	opPut    = "put"
+	opGet    = "get"
+	opEcho   = "echo"
+	opLogins = "logins"
 )
 
 // operation is a closed loop of clients, each with one request in flight.
@@ -56,6 +57,7 @@ var operations = map[string]operation{
 	"get":         {ours: nodes.Get(), peer: opGet},
 	"getlog":      {ours: nodes.Get(baton.Confirmed), peer: opGet}, // confirmed through the log, whatever lease the owner has
 	"echo":        {ours: nodes.Echo, peer: opEcho},
+	"logins":      {peer: opLogins}, // see compareLogins
 }
 
 var (
@@ -68,6 +70,7 @@ var (
 	clients    = flag.Int("clients", 64, "clients, each with one request outstanding")
 	conns      = flag.Int("conns", 8, "connections that they share, spread over the nodes")
 	valueBytes = flag.Int("value-bytes", 128, "size of values")
+	logins     = flag.Int("logins", 50_000, "stored logins of 1 KiB, for the operation logins")
 	program    = flag.String("baton", "../../../bin/baton", "the program of Baton's nodes")
 	keep       = flag.String("keep", "", "put data and logs here, and leave them")
 )
@@ -84,8 +87,8 @@ func main() {
 
 // compare keeps all nodes running, because their start would take longer than a turn.
 func compare(ctx context.Context, r *harness.Run) (err error) {
-	if *clients < 1 || *conns < 1 || *conns > *clients || *valueBytes < 0 {
-		return errors.New("-clients must be positive, -conns 1 to -clients, and -value-bytes not negative")
+	if *clients < 1 || *logins < 1 || *conns < 1 || *conns > *clients || *valueBytes < 0 {
+		return errors.New("-clients and -logins must be positive, -conns 1 to -clients, and -value-bytes not negative")
 	}
 	r.Note("Baton beside etcd %s, or for echo beside one process of grpc-go. The peers do not encrypt.", version.Version)
 	dir := *keep
@@ -115,7 +118,12 @@ func compare(ctx context.Context, r *harness.Run) (err error) {
 				return fmt.Errorf("starting %s: %w", p.name(), err)
 			}
 		}
-		if err := r.Compare(ctx, name, op.sides(r.Options, cluster, p)...); err != nil {
+		if op.peer == opLogins {
+			err = compareLogins(ctx, r, cluster, etcd)
+		} else {
+			err = r.Compare(ctx, name, op.sides(r.Options, cluster, p)...)
+		}
+		if err != nil {
 			return err
 		}
 	}
