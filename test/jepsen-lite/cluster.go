@@ -267,8 +267,8 @@ func (n network) ListenPacket(string) (conn net.PacketConn, err error) {
 	return conn, err
 }
 
-// dialTCP connects from the host's own address.
-func (n network) dialTCP(ctx context.Context, addr string) (conn net.Conn, err error) {
+// Dial connects from the host's own address.
+func (n network) Dial(ctx context.Context, addr string) (conn net.Conn, err error) {
 	dial := func() error {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.ip)}}
 		conn, err = d.DialContext(ctx, "tcp4", addr)
@@ -287,11 +287,17 @@ func (c *cluster) network(i int) network {
 	return network{ip: c.mesh.ClientIP(i), host: mesh.Client(i), spaces: c.spaces}
 }
 
+// usesURLs reports whether the Go client of a client host connects over WebSockets rather than QUIC.
+func usesURLs(host int) bool { return host%3 == 1 }
+
 // dial makes a client on client host i.
 func (c *cluster) dial(ctx context.Context, i int) (*baton.Client, error) {
 	var addrs []string
 	for j := range c.n {
 		addrs = append(addrs, c.mesh.PublicUser((i+j)%c.n))
+		if usesURLs(i) {
+			addrs[j] = "http://" + addrs[j]
+		}
 	}
 	return baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: c.pki, Network: c.network(i), Credentials: userCredentials})
 }

@@ -26,7 +26,7 @@ type httpClient struct {
 }
 
 func newHTTPClient(c *cluster, host int, token string) *httpClient {
-	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return c.network(host).dialTCP(ctx, addr) }
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return c.network(host).Dial(ctx, addr) }
 	h := &httpClient{http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 8}}, token: token}
 	for i := range c.n {
 		h.nodes = append(h.nodes, c.mesh.PublicUser(i))

@@ -115,7 +115,11 @@ func (o *overload) count(total *int) {
 func (o *overload) runJournal(ctx, span context.Context, i int, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, overloadLimit+finalLimit)
 	defer cancel()
-	s, err := o.load.clients[i%o.clients].Open(ctx, baton.OpenOptions{ID: id, TTL: lifeTTL, Node: mesh.Node(0)})
+	host := i % o.clients
+	if usesURLs(host) { // such a client cannot choose its node
+		host = 0
+	}
+	s, err := o.load.clients[host].Open(ctx, baton.OpenOptions{ID: id, TTL: lifeTTL, Node: mesh.Node(0)})
 	if err != nil {
 		return err
 	}

@@ -98,7 +98,7 @@ func newKeyLoad(l *load) (*keyLoad, error) {
 	k, c := &keyLoad{load: l}, l.cluster
 	for i := range c.n {
 		k.nodes = append(k.nodes, keyRoute{mesh.Node(i), func(ctx context.Context) (net.Conn, error) {
-			return c.network(i%c.clients).dialTCP(ctx, c.mesh.PublicRedis(i))
+			return c.network(i%c.clients).Dial(ctx, c.mesh.PublicRedis(i))
 		}})
 	}
 	for i := range c.clients {
@@ -121,7 +121,7 @@ func (k *keyLoad) startAgent(host int) error {
 	for i := range c.n {
 		nodes = append(
 			nodes,
-			redis.Remote{Addr: c.mesh.PublicRedis((host + i) % c.n), Password: control.RedisPassword, Dial: c.network(host).dialTCP},
+			redis.Remote{Addr: c.mesh.PublicRedis((host + i) % c.n), Password: control.RedisPassword, Dial: c.network(host).Dial},
 		)
 	}
 	agent := redis.NewAgent(nodes, slog.New(slog.DiscardHandler))

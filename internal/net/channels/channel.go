@@ -174,6 +174,9 @@ func (c *channel) TryWriteAll(b []byte) error {
 		return quic.ErrWouldBlock
 	}
 	err := c.of.out.tryWrite(RecordData, c.id, b)
+	if err == quic.ErrWouldBlock && c.of.isClient { // a client that leaves drops its backlog, which may hold its last acknowledgement
+		err = c.of.out.tryPost(RecordData, c.id, b)
+	}
 	if err == nil {
 		c.credit -= int64(len(b))
 	}

@@ -77,8 +77,11 @@ var errNoChannel = errors.New("the connection takes no further channel")
 func (c *Conn) OpenStream() (rpcnet.MuxStream, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.last == math.MaxUint32 {
+		c.cancel()
+	}
 	// A third of the places is left for channels that have ended here, but not yet at the node.
-	isFull := len(c.open) >= c.cfg.ChannelsMax*2/3 || c.last == math.MaxUint32
+	isFull := len(c.open) >= c.cfg.ChannelsMax*2/3
 	if !c.isClient || c.ctx.Err() != nil || isFull || c.life.lacksLeader() {
 		return nil, errNoChannel
 	}

@@ -72,6 +72,22 @@ func (w *recordWriter) post(kind byte, id uint32, payload []byte) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.enqueue(kind, id, payload)
+}
+
+// tryPost queues a record if little is queued, or returns quic.ErrWouldBlock.
+func (w *recordWriter) tryPost(kind byte, id uint32, payload []byte) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.posted)+len(payload) > RecordDataMax {
+		return quic.ErrWouldBlock
+	}
+	w.enqueue(kind, id, payload)
+	return nil
+}
+
+// enqueue adds a record to posted. w.mu is held.
+func (w *recordWriter) enqueue(kind byte, id uint32, payload []byte) {
 	if len(w.posted) == 0 {
 		w.of.cfg.Workers.Go(func() { _ = w.write(nil) }) // the reader notices a broken line
 	}
