@@ -81,7 +81,7 @@ func (st *Status) whyCellsUnhealthy(nodes int) string {
 
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, disk_full, snapshot_failed, no_leader, cut_off, not_committing, not_joined, no_lease, stalled,
-// certificate_expired, cell_removed, recovering and, only in a Status, behind, disk_low, no_app, no_handler,
+// certificate_expired, cell_removed, recovering, behind and, only in a Status, disk_low, no_app, no_handler,
 // overloaded, slow_link, state_too_new and upgrade_failed.
 type Fault struct {
 	Code    string `json:"code"`

@@ -3,6 +3,7 @@ package cluster
 import "github.com/baton-cluster/baton/internal/wire"
 
 const (
+	faultBehind  = "behind"
 	faultJoined  = "not_joined"
 	faultVotes   = "votes_pending"
 	faultLoading = "loading_snapshot"
@@ -20,6 +21,12 @@ func (c *Cluster) Faults() []Fault {
 			out,
 			Fault{Code: faultLoading, Message: "this node was far behind, and loads a snapshot: wait before you stop another node"},
 		)
+	}
+	if status := c.Contact(); status.Lag != 0 && !status.CutOff {
+		out = append(out, Fault{
+			Code:    faultBehind,
+			Message: "this node applies the log later than the others, so it gets no new sessions: check its disk, load and links",
+		})
 	}
 	if !c.complete.Load() {
 		out = append(

@@ -30,8 +30,8 @@ type Candidate struct {
 	Eligible bool
 	// Zone is the worker's failure zone, or empty.
 	Zone string
-	// Row is the worker's record in the replicated state. Only Suited reads it, to learn which apps the worker has and
-	// which versions of a session's state it can read.
+	// Row is the worker's record in the replicated state. Only Suited reads it, to learn which apps the worker has,
+	// which versions of a session's state it can read, and whether it lags.
 	Row *wire.WorkerRow
 }
 
@@ -53,13 +53,16 @@ func (c *Candidate) Owner() *wire.Owner { return &wire.Owner{Worker: c.ID, Incar
 
 // Suited returns the list of workers with Eligible cleared for each worker that cannot serve the session. A worker can
 // serve the session if its application can read state of version stateVersion, and it has an app for the session. If no
-// such worker has an app, the session may need none, so apps are then ignored.
+// such worker has an app, the session may need none, so apps are then ignored. A worker whose replica lags is suited
+// only if no other is.
 //
 // Suited never modifies its argument, and returns the same slice if nothing changes.
 func Suited(workers []Candidate, session string, stateVersion uint32) []Candidate {
 	reads := func(c Candidate) bool { return c.Eligible && c.Row.GetStateVersion() >= stateVersion }
 	needsApp := slices.ContainsFunc(workers, func(c Candidate) bool { return reads(c) && c.Row.HasApp(session) })
-	suits := func(c Candidate) bool { return reads(c) && (!needsApp || c.Row.HasApp(session)) }
+	serves := func(c Candidate) bool { return reads(c) && (!needsApp || c.Row.HasApp(session)) }
+	anyKeepsUp := slices.ContainsFunc(workers, func(c Candidate) bool { return serves(c) && !c.Row.GetLags() })
+	suits := func(c Candidate) bool { return serves(c) && (!anyKeepsUp || !c.Row.GetLags()) }
 	if !slices.ContainsFunc(workers, func(c Candidate) bool { return c.Eligible && !suits(c) }) {
 		return workers
 	}

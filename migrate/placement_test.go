@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 var genCandidates = rapid.Custom(func(t *rapid.T) []Candidate {
@@ -180,5 +182,19 @@ func TestSuccessorIsInAnotherZone(t *testing.T) {
 			}
 		}
 		workers[2].Eligible = false
+	}
+}
+
+func TestLaggingWorkerIsTheLastChoice(t *testing.T) {
+	workers := []Candidate{
+		{ID: "lags", Eligible: true, Row: &wire.WorkerRow{Lags: true, Apps: []string{"cart:", "chat:"}}},
+		{ID: "prompt", Eligible: true, Row: &wire.WorkerRow{Apps: []string{"cart:"}}},
+	}
+	for session, want := range map[string]string{"cart:1": "prompt", "plain": "prompt", "chat:1": "lags"} {
+		for _, c := range Suited(workers, session, 0) {
+			if c.Eligible != (c.ID == want) {
+				t.Errorf("%s: %s is eligible: %v", session, c.ID, c.Eligible)
+			}
+		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/observe/monitor"
-	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 )
@@ -22,9 +21,6 @@ func (n *Node) UserConns() rpcnet.ServerStats { return n.server.Stats() }
 
 // HTTPConnsMax bounds the connections of the HTTP port.
 const HTTPConnsMax = monitor.ConnsMax
-
-// LagMax is how many entries a healthy node may be behind.
-const LagMax = operator.LagMax
 
 // Barrier commits an entry, and waits until this node has applied it.
 func (n *Node) Barrier(ctx context.Context) error { return n.cluster.Barrier(ctx) }

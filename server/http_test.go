@@ -172,37 +172,6 @@ func (d *gatedLog) StoreLogs(logs []*raft.Log) error {
 	return d.LogStore.StoreLogs(logs)
 }
 
-// TestStatusReportsVoterThatIsBehind: it answers heartbeats, but appends no entries.
-func TestStatusReportsVoterThatIsBehind(t *testing.T) {
-	t.Parallel()
-	disks := make([]*gatedLog, 3)
-	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
-		disks[i] = &gatedLog{}
-		cfg.Disk, cfg.Profile = disks[i], "wan"
-	}})
-
-	ctx := rig.Context(t)
-	st, err := c.Admin().Status(ctx)
-	rig.Must(t, err)
-	leader := slices.IndexFunc(c.Nodes, func(n *server.Node) bool { return n.Name() == st.Leader })
-	slow := (leader + 1) % 3
-	disks[slow].gate.Lock()
-	defer disks[slow].gate.Unlock()
-	for range server.LagMax + 1 {
-		rig.Must(t, c.Nodes[leader].Barrier(ctx))
-	}
-	st = c.Nodes[leader].LocalStatus(ctx)
-	for _, n := range st.Nodes {
-		behind := slices.ContainsFunc(n.Faults, func(f admin.Fault) bool { return f.Code == "behind" })
-		if behind != (n.Name == c.Name(slow)) {
-			t.Errorf("%s has applied %d entries, and has the faults %v", n.Name, n.AppliedIndex, n.Faults)
-		}
-	}
-	if st.Healthy || st.FailureTolerance != 0 {
-		t.Errorf("healthy: %v, failure tolerance %d", st.Healthy, st.FailureTolerance)
-	}
-}
-
 // TestReadyzTurnsRedWithoutQuorum: two of three nodes are down. The third runs, cannot
 // commit, cannot renew, and reports both. It does not take a session for closed.
 func TestReadyzTurnsRedWithoutQuorum(t *testing.T) {

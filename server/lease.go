@@ -37,7 +37,7 @@ func (n *Node) hasLease(incarnation uint64) bool {
 }
 
 // onIsolated ends the worker's incarnation when this node's disk hangs or is full,
-// or when the node is cut off. Otherwise its sessions would keep a valid owner whose
+// or when the node is cut off or far behind. Otherwise its sessions would keep a valid owner whose
 // writes may not complete until the fault ends. The leader fences the incarnation when
 // its lease expires.
 func (n *Node) onIsolated() {

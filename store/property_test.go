@@ -252,6 +252,7 @@ func (g *generator) command() *wire.Command {
 		"sync",
 		"sync",
 		"apps",
+		"lag",
 		"close unowned",
 	)
 	switch kind {
@@ -341,6 +342,8 @@ func (g *generator) command() *wire.Command {
 		return actCmd(g.pick("session", "a", "b", "c"), g.pick("act", "read", "close"))
 	case "state":
 		return stateCmd(worker, wire.WorkerState(rapid.IntRange(1, 2).Draw(g.t, "state")), rapid.Bool().Draw(g.t, "until"))
+	case "lag":
+		return commandOf(&wire.ReportLag{Owner: g.owner(worker), Lags: rapid.Bool().Draw(g.t, "lags")})
 	case "apps":
 		prefixes := rapid.SliceOfN(rapid.SampledFrom([]string{"a:", "a:1", "b:", "c:", ""}), 0, 3).Draw(g.t, "prefixes")
 		return commandOf(

@@ -246,6 +246,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.gated(k.Close, func(r *wire.SessionRow) *wire.Result { return w.retire(r, wire.Code_SESSION_CLOSED, "session closed") })
 	case *wire.Command_CloseUnowned:
 		return w.closeUnowned(k.CloseUnowned)
+	case *wire.Command_ReportLag:
+		return w.reportLag(k.ReportLag)
 	case *wire.Command_ReportApps:
 		return w.reportApps(k.ReportApps)
 	case *wire.Command_Expire:
@@ -1153,6 +1155,16 @@ func (w *twin) closeUnowned(c *wire.CloseUnowned) *wire.Result {
 		w.retire(r, wire.Code_SESSION_CLOSED, "session closed")
 		res.After = w.cluster.Position
 	}
+	return res
+}
+
+func (w *twin) reportLag(c *wire.ReportLag) *wire.Result {
+	if !w.valid(c.Owner) {
+		return code(wire.Code_STALE_INCARNATION)
+	}
+	row := w.workers[c.Owner.Worker]
+	res := &wire.Result{Duplicate: row.Lags == c.Lags}
+	row.Lags = c.Lags
 	return res
 }
 

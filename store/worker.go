@@ -13,6 +13,7 @@ import (
 
 func init() {
 	declare((*wire.Command).GetReportDisk, applyReportDisk, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetReportLag, applyReportLag, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetReportApps, applyReportApps, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetRegisterWorker, applyRegisterWorker, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetFenceWorker, applyFenceWorker, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
@@ -164,6 +165,17 @@ func applyReportDisk(tx *state.Tx, c *wire.ReportDisk, res *wire.Result) {
 				row.LowDisks = append(row.LowDisks, o)
 			}
 		})
+	}
+}
+
+func applyReportLag(tx *state.Tx, c *wire.ReportLag, res *wire.Result) {
+	switch old := tx.Worker(c.GetOwner().GetWorker()); {
+	case !tx.IsValidOwner(c.GetOwner()):
+		res.Code = wire.Code_STALE_INCARNATION
+	case old.Lags == c.GetLags():
+		res.Duplicate = true
+	default:
+		updateWorker(tx, old, func(w *wire.WorkerRow) { w.Lags = c.GetLags() })
 	}
 }
 

@@ -447,6 +447,7 @@ func (g *Group) Voters() *Voters { return g.voters }
 // WaitApplied, and triggers a snapshot if one is due. The state machine must call it after each entry, configuration or
 // snapshot that it applies.
 func (g *Group) NotifyApplied(index uint64) {
+	g.wait.index.Store(index)
 	g.wait.wakeWaitersUpTo(index)
 	g.wakeCompactorIfDue()
 }

@@ -16,7 +16,7 @@ import (
 // Fault is one reason why a running node cannot do its work.
 type Fault struct {
 	// Code names the kind: stopped, disk_stalled, disk_full, snapshot_failed, no_leader,
-	// cut_off, not_committing, not_joined, votes_pending, loading_snapshot.
+	// cut_off, behind, not_committing, not_joined, votes_pending, loading_snapshot.
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }

@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -118,6 +119,9 @@ func (g *Group) WaitApplied(ctx context.Context, index uint64) error {
 
 // applied holds the callers that wait for an index to be applied.
 type applied struct {
+	// index is the last applied index. Unlike StateMachine.Index, reading it does not wait for a slow entry.
+	index atomic.Uint64
+
 	mu      sync.Mutex
 	waiters map[*appliedWaiter]struct{}
 }

@@ -128,7 +128,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	})
 	out.Nodes = append(out.Nodes, o.unregisteredNodes(servers)...)
 	o.addGossip(out.Nodes)
-	suspects, newest := addReports(&out, reports)
+	suspects := addReports(&out, reports)
 	out.Backup = mergeBackupStatus(reports, leaderID)
 	out.VotesPending, out.VotesMissing = votes.Pending, votes.Missing
 	out.Healthy = leaderID != "" && votes == cluster.Votes{}
@@ -146,9 +146,6 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			ns.State, ns.Suspicion = "suspect", why
 		}
 		ns.Faults = nonNil(reports[ns.ID].Faults)
-		if ns.Reachable {
-			ns.Faults = append(ns.Faults, lagFaults(ns.AppliedIndex, newest)...)
-		}
 		if isHealthyVoter(ns) {
 			reachable++
 		}
@@ -171,18 +168,17 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	return out
 }
 
-// addReports adds the nodes' counts to st. It returns the suspected workers, and the highest applied index.
-func addReports(st *admin.Status, reports map[string]nodeReport) (suspects map[string]string, newest uint64) {
+// addReports adds the nodes' counts to st. It returns the suspected workers.
+func addReports(st *admin.Status, reports map[string]nodeReport) (suspects map[string]string) {
 	suspects = map[string]string{}
 	for _, l := range reports {
-		newest = max(newest, l.Applied)
 		maps.Copy(suspects, l.Suspects)
 		st.Detection.FalseAlarms += l.Detection.FalseAlarms
 		st.Detection.Fences += l.Detection.Fences
 		st.CallsPerSecond += l.CallRate
 		st.NodesMissing = max(st.NodesMissing, l.Expected-len(st.Nodes))
 	}
-	return suspects, newest
+	return suspects
 }
 
 func isHealthyVoter(n *admin.NodeStatus) bool { return n.Voter && n.Reachable && len(n.Faults) == 0 }
@@ -260,21 +256,6 @@ func addDiskFaults(st *admin.Status) {
 		n.Faults = append(n.Faults, admin.Fault{Code: admin.FaultDiskLow, Message: fmt.Sprintf(
 			"the disk of %s has only %d MB free: enlarge it, or delete sessions or other files", n.Name, n.Storage.DiskFreeBytes/1e6)})
 	}
-}
-
-// LagMax is how many entries a healthy node may be behind the most advanced node. A busy
-// cluster commits that many in about half a second, which covers the time between the nodes'
-// reports.
-const LagMax = 1024
-
-// lagFaults returns the fault of a node that is far behind. The node cannot detect that
-// itself, because it may be receiving only heartbeats.
-func lagFaults(applied, newest uint64) []admin.Fault {
-	if applied+LagMax >= newest {
-		return nil
-	}
-	return []admin.Fault{{Code: "behind", Message: fmt.Sprintf(
-		"it has applied %d of %d log entries: wait until it has caught up before you stop another node", applied, newest)}}
 }
 
 // failureTolerance returns how many more voters may fail, negative if the cluster cannot

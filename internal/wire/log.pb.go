@@ -911,6 +911,7 @@ type Command struct {
 	//	*Command_ReportDisk
 	//	*Command_ReportApps
 	//	*Command_CloseUnowned
+	//	*Command_ReportLag
 	//	*Command_BeginRestore
 	//	*Command_StageRestore
 	//	*Command_EndRestore
@@ -1585,6 +1586,15 @@ func (x *Command) GetCloseUnowned() *CloseUnowned {
 	return nil
 }
 
+func (x *Command) GetReportLag() *ReportLag {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ReportLag); ok {
+			return x.ReportLag
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetBeginRestore() *BeginRestore {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_BeginRestore); ok {
@@ -1932,6 +1942,10 @@ type Command_CloseUnowned struct {
 	CloseUnowned *CloseUnowned `protobuf:"bytes,606,opt,name=close_unowned,json=closeUnowned,proto3,oneof"`
 }
 
+type Command_ReportLag struct {
+	ReportLag *ReportLag `protobuf:"bytes,607,opt,name=report_lag,json=reportLag,proto3,oneof"`
+}
+
 type Command_BeginRestore struct {
 	BeginRestore *BeginRestore `protobuf:"bytes,620,opt,name=begin_restore,json=beginRestore,proto3,oneof"`
 }
@@ -2099,6 +2113,8 @@ func (*Command_ReportDisk) isCommand_Kind() {}
 func (*Command_ReportApps) isCommand_Kind() {}
 
 func (*Command_CloseUnowned) isCommand_Kind() {}
+
+func (*Command_ReportLag) isCommand_Kind() {}
 
 func (*Command_BeginRestore) isCommand_Kind() {}
 
@@ -8114,6 +8130,55 @@ func (x *ReportDisk) GetLow() bool {
 	return false
 }
 
+// ReportLag records whether the leader finds a worker's replica behind. It guides placement, and no rule of the log depends
+// on it. A late copy is harmless, because the leader reports again whenever the row is wrong. Refusal: STALE_INCARNATION.
+type ReportLag struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Owner         *Owner                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Lags          bool                   `protobuf:"varint,2,opt,name=lags,proto3" json:"lags,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportLag) Reset() {
+	*x = ReportLag{}
+	mi := &file_wire_log_proto_msgTypes[75]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportLag) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportLag) ProtoMessage() {}
+
+func (x *ReportLag) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[75]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ReportLag) GetOwner() *Owner {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
+func (x *ReportLag) GetLags() bool {
+	if x != nil {
+		return x.Lags
+	}
+	return false
+}
+
 // ReportApps records for which sessions a worker has an app. It guides placement, and no rule of the log depends on it. A
 // late copy is harmless, because the worker reports again whenever its row is wrong. Refusals: BAD_REQUEST, STALE_INCARNATION.
 type ReportApps struct {
@@ -8127,7 +8192,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8204,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8181,7 +8246,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8193,7 +8258,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8220,7 +8285,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8232,7 +8297,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8258,7 +8323,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8270,7 +8335,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8301,7 +8366,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8313,7 +8378,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8378,7 +8443,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8390,7 +8455,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8435,7 +8500,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8447,7 +8512,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8502,7 +8567,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8514,7 +8579,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8623,7 +8688,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8635,7 +8700,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8697,7 +8762,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8709,7 +8774,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8777,7 +8842,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8789,7 +8854,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8853,7 +8918,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8865,7 +8930,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8940,7 +9005,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8952,7 +9017,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9002,7 +9067,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9014,7 +9079,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9054,7 +9119,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9066,7 +9131,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9156,7 +9221,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9168,7 +9233,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9260,7 +9325,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9272,7 +9337,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9328,7 +9393,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9340,7 +9405,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9386,7 +9451,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9398,7 +9463,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9498,7 +9563,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9510,7 +9575,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9552,7 +9617,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9564,7 +9629,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9603,7 +9668,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9615,7 +9680,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9671,7 +9736,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9683,7 +9748,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9728,7 +9793,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9740,7 +9805,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9838,7 +9903,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9850,7 +9915,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9922,7 +9987,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9934,7 +9999,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9980,7 +10045,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9992,7 +10057,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10038,7 +10103,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10050,7 +10115,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10107,7 +10172,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10119,7 +10184,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10192,7 +10257,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10204,7 +10269,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10305,7 +10370,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10317,7 +10382,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10361,7 +10426,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10373,7 +10438,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10410,7 +10475,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10422,7 +10487,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10479,7 +10544,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10491,7 +10556,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10613,7 +10678,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10625,7 +10690,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10675,7 +10740,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10687,7 +10752,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10735,7 +10800,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10747,7 +10812,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10861,7 +10926,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10873,7 +10938,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10916,7 +10981,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10928,7 +10993,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10966,7 +11031,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10978,7 +11043,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11030,7 +11095,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11042,7 +11107,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11168,7 +11233,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11180,7 +11245,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11260,7 +11325,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11272,7 +11337,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11326,7 +11391,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11338,7 +11403,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11396,7 +11461,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11408,7 +11473,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11455,7 +11520,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11467,7 +11532,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11541,7 +11606,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11553,7 +11618,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11715,7 +11780,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11727,7 +11792,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11788,7 +11853,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11800,7 +11865,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11878,7 +11943,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11890,7 +11955,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11934,7 +11999,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11946,7 +12011,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11990,7 +12055,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12002,7 +12067,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12052,7 +12117,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12064,7 +12129,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12102,7 +12167,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12114,7 +12179,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12156,7 +12221,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12168,7 +12233,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12200,7 +12265,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12212,7 +12277,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12259,7 +12324,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12271,7 +12336,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12325,7 +12390,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12337,7 +12402,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12393,7 +12458,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12405,7 +12470,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12434,7 +12499,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12446,7 +12511,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12490,7 +12555,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12502,7 +12567,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12648,7 +12713,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12660,7 +12725,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12736,7 +12801,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12748,7 +12813,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12804,7 +12869,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12816,7 +12881,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12895,7 +12960,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12907,7 +12972,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12999,7 +13064,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13011,7 +13076,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13054,7 +13119,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13066,7 +13131,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13156,6 +13221,7 @@ type WorkerRow struct {
 	FormerApps []string `protobuf:"bytes,203,rep,name=former_apps,json=formerApps,proto3" json:"former_apps,omitempty"`
 	// The prefixes whose app had an expiry hook when any incarnation last had that app; at most AppPrefixesMax.
 	ExpiryApps    []string `protobuf:"bytes,204,rep,name=expiry_apps,json=expiryApps,proto3" json:"expiry_apps,omitempty"`
+	Lags          bool     `protobuf:"varint,205,opt,name=lags,proto3" json:"lags,omitempty"`  // as in the incarnation's last ReportLag
 	Types         []string `protobuf:"bytes,215,rep,name=types,proto3" json:"types,omitempty"` // as in RegisterWorker, of all incarnations, after ReducePrefixes; at most AppPrefixesMax
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -13163,7 +13229,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13175,7 +13241,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13319,6 +13385,13 @@ func (x *WorkerRow) GetExpiryApps() []string {
 	return nil
 }
 
+func (x *WorkerRow) GetLags() bool {
+	if x != nil {
+		return x.Lags
+	}
+	return false
+}
+
 func (x *WorkerRow) GetTypes() []string {
 	if x != nil {
 		return x.Types
@@ -13336,7 +13409,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13348,7 +13421,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13383,7 +13456,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13395,7 +13468,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13439,7 +13512,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13451,7 +13524,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13536,7 +13609,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13548,7 +13621,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13598,7 +13671,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13610,7 +13683,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13744,7 +13817,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13756,7 +13829,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14078,7 +14151,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14090,7 +14163,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14288,7 +14361,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14300,7 +14373,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14483,7 +14556,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14495,7 +14568,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14533,7 +14606,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14545,7 +14618,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14598,7 +14671,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14610,7 +14683,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14667,7 +14740,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14679,7 +14752,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14723,7 +14796,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14735,7 +14808,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14872,7 +14945,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14884,7 +14957,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14914,7 +14987,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14926,7 +14999,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14970,7 +15043,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14982,7 +15055,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15028,7 +15101,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15040,7 +15113,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15098,7 +15171,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15110,7 +15183,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15161,7 +15234,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15173,7 +15246,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15234,7 +15307,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15246,7 +15319,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15406,7 +15479,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15418,7 +15491,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15539,7 +15612,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15551,7 +15624,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15605,7 +15678,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15617,7 +15690,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15717,7 +15790,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15729,7 +15802,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15780,7 +15853,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15792,7 +15865,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15877,7 +15950,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15889,7 +15962,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15927,7 +16000,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15939,7 +16012,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15986,7 +16059,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15998,7 +16071,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16106,7 +16179,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16118,7 +16191,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16173,7 +16246,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16185,7 +16258,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16255,7 +16328,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16267,7 +16340,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16338,7 +16411,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16350,7 +16423,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16385,7 +16458,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16397,7 +16470,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16435,7 +16508,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16447,7 +16520,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16498,7 +16571,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16510,7 +16583,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16547,7 +16620,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16559,7 +16632,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16594,7 +16667,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16606,7 +16679,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16634,7 +16707,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16646,7 +16719,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16668,7 +16741,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16680,7 +16753,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16713,7 +16786,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16725,7 +16798,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16780,7 +16853,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16792,7 +16865,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16843,7 +16916,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16855,7 +16928,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16905,7 +16978,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16917,7 +16990,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17022,7 +17095,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17034,7 +17107,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17066,7 +17139,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17078,7 +17151,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17128,7 +17201,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17140,7 +17213,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17171,7 +17244,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17183,7 +17256,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17229,7 +17302,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17241,7 +17314,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17293,7 +17366,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17305,7 +17378,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17350,7 +17423,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17362,7 +17435,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17404,7 +17477,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17416,7 +17489,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17496,7 +17569,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17508,7 +17581,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17543,7 +17616,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17555,7 +17628,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17577,7 +17650,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17589,7 +17662,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17618,7 +17691,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17630,7 +17703,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17666,7 +17739,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17678,7 +17751,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17756,7 +17829,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17768,7 +17841,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17808,7 +17881,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x9c%\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xd8%\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -17895,7 +17968,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"reportDisk\x12=\n" +
 	"\vreport_apps\x18\xdd\x04 \x01(\v2\x19.baton.wire.v1.ReportAppsH\x00R\n" +
 	"reportApps\x12C\n" +
-	"\rclose_unowned\x18\xde\x04 \x01(\v2\x1b.baton.wire.v1.CloseUnownedH\x00R\fcloseUnowned\x12C\n" +
+	"\rclose_unowned\x18\xde\x04 \x01(\v2\x1b.baton.wire.v1.CloseUnownedH\x00R\fcloseUnowned\x12:\n" +
+	"\n" +
+	"report_lag\x18\xdf\x04 \x01(\v2\x18.baton.wire.v1.ReportLagH\x00R\treportLag\x12C\n" +
 	"\rbegin_restore\x18\xec\x04 \x01(\v2\x1b.baton.wire.v1.BeginRestoreH\x00R\fbeginRestore\x12C\n" +
 	"\rstage_restore\x18\xed\x04 \x01(\v2\x1b.baton.wire.v1.StageRestoreH\x00R\fstageRestore\x12=\n" +
 	"\vend_restore\x18\xee\x04 \x01(\v2\x19.baton.wire.v1.EndRestoreH\x00R\n" +
@@ -18478,7 +18553,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"ReportDisk\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x10\n" +
-	"\x03low\x18\x02 \x01(\bR\x03low\"}\n" +
+	"\x03low\x18\x02 \x01(\bR\x03low\"K\n" +
+	"\tReportLag\x12*\n" +
+	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x12\n" +
+	"\x04lags\x18\x02 \x01(\bR\x04lags\"}\n" +
 	"\n" +
 	"ReportApps\x12*\n" +
 	"\x05owner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x05owner\x12\x1a\n" +
@@ -18967,7 +19045,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\awall_us\x18\x06 \x01(\x03R\x06wallUs\x12\x0e\n" +
 	"\x02by\x18\a \x01(\tR\x02by\x12\x1f\n" +
 	"\vreplaced_us\x18\b \x01(\x04R\n" +
-	"replacedUs\"\xf0\x04\n" +
+	"replacedUs\"\x85\x05\n" +
 	"\tWorkerRow\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -18991,7 +19069,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vformer_apps\x18\xcb\x01 \x03(\tR\n" +
 	"formerApps\x12 \n" +
 	"\vexpiry_apps\x18\xcc\x01 \x03(\tR\n" +
-	"expiryApps\x12\x15\n" +
+	"expiryApps\x12\x13\n" +
+	"\x04lags\x18\xcd\x01 \x01(\bR\x04lags\x12\x15\n" +
 	"\x05types\x18\xd7\x01 \x03(\tR\x05types\"<\n" +
 	"\n" +
 	"Attachment\x12\x16\n" +
@@ -19526,7 +19605,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 200)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 201)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -19616,135 +19695,136 @@ var file_wire_log_proto_goTypes = []any{
 	(*MoveIdle)(nil),          // 85: baton.wire.v1.MoveIdle
 	(*Sleep)(nil),             // 86: baton.wire.v1.Sleep
 	(*ReportDisk)(nil),        // 87: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),        // 88: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),        // 89: baton.wire.v1.ReadMarker
-	(*Locate)(nil),            // 90: baton.wire.v1.Locate
-	(*Tick)(nil),              // 91: baton.wire.v1.Tick
-	(*SyncTime)(nil),          // 92: baton.wire.v1.SyncTime
-	(*Pace)(nil),              // 93: baton.wire.v1.Pace
-	(*PlannedMove)(nil),       // 94: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),          // 95: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),         // 96: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),            // 97: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),        // 98: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),     // 99: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),      // 100: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),   // 101: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),          // 102: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),             // 103: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),          // 104: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),         // 105: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),            // 106: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),        // 107: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),        // 108: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),         // 109: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),       // 110: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),         // 111: baton.wire.v1.SetLimits
-	(*Tuning)(nil),            // 112: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 113: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 114: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 115: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 116: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 117: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 118: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 119: baton.wire.v1.Maker
-	(*Trust)(nil),             // 120: baton.wire.v1.Trust
-	(*Credential)(nil),        // 121: baton.wire.v1.Credential
-	(*Succession)(nil),        // 122: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 123: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 124: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 125: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 126: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 127: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 128: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 129: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 130: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 131: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 132: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 133: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 134: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 135: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 136: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 137: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 138: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 139: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 140: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 141: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),    // 142: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 143: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 144: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 145: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 146: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 147: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 148: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 149: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 150: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 151: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 152: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 153: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 154: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 155: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 156: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 157: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 158: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 159: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 160: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 161: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 162: baton.wire.v1.Migration
-	(*Job)(nil),               // 163: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 164: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 165: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 166: baton.wire.v1.Revocation
-	(*Row)(nil),               // 167: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 168: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 169: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 170: baton.wire.v1.SnapshotEnd
-	(*SlotRange)(nil),         // 171: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 172: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 173: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 174: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 175: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 176: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 177: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 178: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 179: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 180: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 181: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 182: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 183: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 184: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 185: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 186: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 187: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 188: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 189: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 190: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 191: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 192: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 193: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 194: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 195: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 196: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 197: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 198: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 199: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 200: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 201: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 202: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 203: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 204: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 205: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 206: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 207: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 208: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 209: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 210: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 211: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 212: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 213: baton.wire.v1.Code
-	(*Login)(nil),             // 214: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 215: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 216: baton.wire.v1.Permission
+	(*ReportLag)(nil),         // 88: baton.wire.v1.ReportLag
+	(*ReportApps)(nil),        // 89: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),        // 90: baton.wire.v1.ReadMarker
+	(*Locate)(nil),            // 91: baton.wire.v1.Locate
+	(*Tick)(nil),              // 92: baton.wire.v1.Tick
+	(*SyncTime)(nil),          // 93: baton.wire.v1.SyncTime
+	(*Pace)(nil),              // 94: baton.wire.v1.Pace
+	(*PlannedMove)(nil),       // 95: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),          // 96: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),         // 97: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),            // 98: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),        // 99: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),     // 100: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),      // 101: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),   // 102: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),          // 103: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),             // 104: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),          // 105: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),         // 106: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),            // 107: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),        // 108: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),        // 109: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),         // 110: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),       // 111: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),         // 112: baton.wire.v1.SetLimits
+	(*Tuning)(nil),            // 113: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 114: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 115: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 116: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 117: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 118: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 119: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 120: baton.wire.v1.Maker
+	(*Trust)(nil),             // 121: baton.wire.v1.Trust
+	(*Credential)(nil),        // 122: baton.wire.v1.Credential
+	(*Succession)(nil),        // 123: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 124: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 125: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 126: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 127: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 128: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 129: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 130: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 131: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 132: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 133: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 134: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 135: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 136: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 137: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 138: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 139: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 140: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 141: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 142: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),    // 143: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 144: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 145: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 146: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 147: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 148: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 149: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 150: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 151: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 152: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 153: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 154: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 155: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 156: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 157: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 158: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 159: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 160: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 161: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 162: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 163: baton.wire.v1.Migration
+	(*Job)(nil),               // 164: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 165: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 166: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 167: baton.wire.v1.Revocation
+	(*Row)(nil),               // 168: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 169: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 170: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 171: baton.wire.v1.SnapshotEnd
+	(*SlotRange)(nil),         // 172: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 173: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 174: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 175: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 176: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 177: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 178: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 179: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 180: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 181: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 182: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 183: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 184: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 185: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 186: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 187: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 188: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 189: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 190: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 191: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 192: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 193: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 194: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 195: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 196: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 197: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 198: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 199: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 200: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 201: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 202: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 203: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 204: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 205: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 206: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 207: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 208: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 209: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 210: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 211: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 212: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 213: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 214: baton.wire.v1.Code
+	(*Login)(nil),             // 215: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 216: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 217: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -19766,328 +19846,330 @@ var file_wire_log_proto_depIdxs = []int32{
 	81,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
 	83,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
 	84,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	89,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	90,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	91,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	95,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	96,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	97,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	98,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	90,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	91,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	92,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	96,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	97,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	98,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	99,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	99,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	100, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	101, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	127, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	134, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	100, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	101, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	102, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	128, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	135, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
 	77,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	102, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	111, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	115, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	147, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	145, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	116, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	143, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	144, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	103, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	112, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	116, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	148, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	146, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	117, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	144, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	145, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	85,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	92,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	118, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	142, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	190, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	191, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	192, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	193, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	194, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	195, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	196, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	197, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	198, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	199, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	200, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	201, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	202, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	203, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	204, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	205, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	207, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	208, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	93,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	119, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	143, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	191, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	192, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	193, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	194, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	195, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	196, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	197, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	198, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	199, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	200, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	201, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	202, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	203, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	204, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	205, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	206, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	208, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	209, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	75,  // 64: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
 	86,  // 65: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	187, // 66: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	186, // 67: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	188, // 66: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	187, // 67: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
 	87,  // 68: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	88,  // 69: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	89,  // 69: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	70,  // 70: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	71,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	72,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	74,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	140, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	209, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	210, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	69,  // 77: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
-	213, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	161, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	162, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
-	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	163, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	105, // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	182, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	213, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	189, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	214, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 101: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	55,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	213, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	42,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	43,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	44,  // 109: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	45,  // 110: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	46,  // 111: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 112: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 113: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	53,  // 114: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	47,  // 115: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	50,  // 116: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 117: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	41,  // 118: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
-	18,  // 119: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 120: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	55,  // 121: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	51,  // 122: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	213, // 123: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	213, // 124: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	48,  // 125: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	49,  // 126: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 127: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	51,  // 128: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	56,  // 129: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	54,  // 130: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	51,  // 131: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	56,  // 132: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	54,  // 133: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 134: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	51,  // 135: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 136: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	59,  // 137: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
-	57,  // 138: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
-	38,  // 139: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	58,  // 140: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	215, // 141: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
-	38,  // 142: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
-	51,  // 143: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 144: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	55,  // 145: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 146: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	58,  // 147: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	63,  // 148: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
-	62,  // 149: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
-	31,  // 150: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
-	59,  // 151: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
-	55,  // 152: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	61,  // 153: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
-	18,  // 154: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 155: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 156: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	73,  // 157: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 158: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	53,  // 159: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 160: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	41,  // 161: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	166, // 162: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 163: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 164: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	94,  // 165: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 166: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
-	18,  // 167: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 168: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 169: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	80,  // 170: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	82,  // 171: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 172: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	94,  // 173: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 174: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 175: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 176: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 177: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 178: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 179: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 180: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	94,  // 181: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 182: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	93,  // 183: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 184: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 185: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	93,  // 186: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 187: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	213, // 188: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	119, // 189: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	103, // 190: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 191: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	213, // 192: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	104, // 193: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	104, // 194: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	108, // 195: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	110, // 196: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	105, // 197: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	113, // 198: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	113, // 199: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	114, // 200: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	112, // 201: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	112, // 202: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
-	9,   // 203: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	216, // 204: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	113, // 205: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	117, // 206: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	119, // 207: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	121, // 208: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	122, // 209: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	123, // 210: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	125, // 211: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	126, // 212: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	124, // 213: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	119, // 214: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	129, // 215: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	135, // 216: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	135, // 217: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	130, // 218: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	131, // 219: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	132, // 220: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	132, // 221: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	130, // 222: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	135, // 223: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	135, // 224: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	129, // 225: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	133, // 226: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	137, // 227: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	138, // 228: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	139, // 229: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	120, // 230: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	141, // 231: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	98,  // 232: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 233: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	212, // 234: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 235: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	154, // 236: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	151, // 237: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	113, // 238: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	113, // 239: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	149, // 240: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	112, // 241: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	150, // 242: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	153, // 243: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 244: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 245: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 246: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 247: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	157, // 248: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 249: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 250: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	156, // 251: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 252: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	158, // 253: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	159, // 254: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	160, // 255: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	52,  // 256: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	49,  // 257: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 258: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	41,  // 259: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 260: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 261: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 262: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 263: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 264: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	80,  // 265: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 266: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 267: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	93,  // 268: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 269: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	213, // 270: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	164, // 271: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	94,  // 272: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 273: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	213, // 274: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	169, // 275: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	167, // 276: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	114, // 277: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	109, // 278: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	107, // 279: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	106, // 280: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	170, // 281: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 282: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	173, // 283: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	171, // 284: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	172, // 285: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	172, // 286: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	174, // 287: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	171, // 288: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	180, // 289: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	155, // 290: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	176, // 291: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	154, // 292: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	117, // 293: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	120, // 294: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	113, // 295: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	113, // 296: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	114, // 297: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	112, // 298: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	124, // 299: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	166, // 300: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	175, // 301: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	200, // 302: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	179, // 303: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	181, // 304: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	182, // 305: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	213, // 306: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	47,  // 307: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	47,  // 308: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	166, // 309: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 310: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	167, // 311: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	167, // 312: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	172, // 313: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 314: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 315: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	175, // 316: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	177, // 317: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	172, // 318: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 319: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 320: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	188, // 321: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	183, // 322: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	184, // 323: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	167, // 324: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	166, // 325: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	185, // 326: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	172, // 327: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 328: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	172, // 329: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	47,  // 330: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	182, // 331: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	175, // 332: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	180, // 333: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	206, // 334: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	175, // 335: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	336, // [336:336] is the sub-list for method output_type
-	336, // [336:336] is the sub-list for method input_type
-	336, // [336:336] is the sub-list for extension type_name
-	336, // [336:336] is the sub-list for extension extendee
-	0,   // [0:336] is the sub-list for field type_name
+	88,  // 71: baton.wire.v1.Command.report_lag:type_name -> baton.wire.v1.ReportLag
+	71,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	72,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	74,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	141, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	210, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	211, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	69,  // 78: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
+	214, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 80: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	162, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	163, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	15,  // 83: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
+	16,  // 84: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	164, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	106, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	183, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 88: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 89: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	214, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 91: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	190, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 93: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 94: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 95: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 96: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 97: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	215, // 98: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 99: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 100: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 101: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 102: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	55,  // 103: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 104: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 105: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	214, // 106: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 107: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	42,  // 108: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	43,  // 109: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	44,  // 110: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	45,  // 111: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	46,  // 112: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 113: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 114: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	53,  // 115: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	47,  // 116: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	50,  // 117: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 118: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	41,  // 119: baton.wire.v1.Write.listing:type_name -> baton.wire.v1.Listing
+	18,  // 120: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 121: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	55,  // 122: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	51,  // 123: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	214, // 124: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	214, // 125: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	48,  // 126: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	49,  // 127: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 128: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	51,  // 129: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	56,  // 130: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	54,  // 131: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	51,  // 132: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	56,  // 133: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	54,  // 134: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 135: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	51,  // 136: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 137: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	59,  // 138: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.FailedWork
+	57,  // 139: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
+	38,  // 140: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	58,  // 141: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	216, // 142: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	38,  // 143: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
+	51,  // 144: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 145: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	55,  // 146: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 147: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	58,  // 148: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	63,  // 149: baton.wire.v1.TaskReport.stream_sends:type_name -> baton.wire.v1.StreamSend
+	62,  // 150: baton.wire.v1.TaskReport.steps:type_name -> baton.wire.v1.StepReport
+	31,  // 151: baton.wire.v1.StepReport.outcomes:type_name -> baton.wire.v1.Change
+	59,  // 152: baton.wire.v1.StepReport.hold:type_name -> baton.wire.v1.FailedWork
+	55,  // 153: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	61,  // 154: baton.wire.v1.TaskCall.step:type_name -> baton.wire.v1.TaskReport
+	18,  // 155: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 156: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 157: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	73,  // 158: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 159: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	53,  // 160: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 161: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	41,  // 162: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
+	167, // 163: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 164: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 165: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	95,  // 166: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 167: baton.wire.v1.Inherit.new_owners:type_name -> baton.wire.v1.Owner
+	18,  // 168: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 169: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 170: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	80,  // 171: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	82,  // 172: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 173: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	95,  // 174: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 175: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 176: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 177: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 178: baton.wire.v1.ReportLag.owner:type_name -> baton.wire.v1.Owner
+	18,  // 179: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 180: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 181: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 182: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	95,  // 183: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 184: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	94,  // 185: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 186: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 187: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	94,  // 188: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 189: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	214, // 190: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	120, // 191: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	104, // 192: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 193: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	214, // 194: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	105, // 195: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	105, // 196: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	109, // 197: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	111, // 198: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	106, // 199: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	114, // 200: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	114, // 201: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	115, // 202: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	113, // 203: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	113, // 204: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
+	9,   // 205: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	217, // 206: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	114, // 207: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	118, // 208: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	120, // 209: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	122, // 210: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	123, // 211: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	124, // 212: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	126, // 213: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	127, // 214: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	125, // 215: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	120, // 216: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	130, // 217: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	136, // 218: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	136, // 219: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	131, // 220: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	132, // 221: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	133, // 222: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	133, // 223: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	131, // 224: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	136, // 225: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	136, // 226: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	130, // 227: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	134, // 228: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	138, // 229: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	139, // 230: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	140, // 231: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	121, // 232: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	142, // 233: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	99,  // 234: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 235: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	213, // 236: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 237: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	155, // 238: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	152, // 239: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	114, // 240: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	114, // 241: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	150, // 242: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	113, // 243: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	151, // 244: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	154, // 245: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 246: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 247: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 248: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 249: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	158, // 250: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 251: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 252: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	157, // 253: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 254: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	159, // 255: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	160, // 256: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	161, // 257: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	52,  // 258: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	49,  // 259: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 260: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	41,  // 261: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 262: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 263: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 264: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 265: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 266: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	80,  // 267: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 268: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 269: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	94,  // 270: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 271: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	214, // 272: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	165, // 273: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	95,  // 274: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 275: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	214, // 276: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	170, // 277: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	168, // 278: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	115, // 279: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	110, // 280: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	108, // 281: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	107, // 282: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	171, // 283: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 284: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	174, // 285: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	172, // 286: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	173, // 287: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	173, // 288: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	175, // 289: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	172, // 290: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	181, // 291: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	156, // 292: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	177, // 293: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	155, // 294: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	118, // 295: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	121, // 296: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	114, // 297: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	114, // 298: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	115, // 299: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	113, // 300: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	125, // 301: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	167, // 302: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	176, // 303: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	201, // 304: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	180, // 305: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	182, // 306: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	183, // 307: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	214, // 308: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	47,  // 309: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	47,  // 310: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	167, // 311: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 312: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	168, // 313: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	168, // 314: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	173, // 315: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 316: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 317: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	176, // 318: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	178, // 319: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	173, // 320: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 321: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 322: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	189, // 323: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	184, // 324: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	185, // 325: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	168, // 326: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	167, // 327: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	186, // 328: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	173, // 329: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 330: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 331: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	47,  // 332: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	183, // 333: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	176, // 334: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	181, // 335: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	207, // 336: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	176, // 337: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	338, // [338:338] is the sub-list for method output_type
+	338, // [338:338] is the sub-list for method input_type
+	338, // [338:338] is the sub-list for extension type_name
+	338, // [338:338] is the sub-list for extension extendee
+	0,   // [0:338] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -20168,6 +20250,7 @@ func file_wire_log_proto_init() {
 		(*Command_ReportDisk)(nil),
 		(*Command_ReportApps)(nil),
 		(*Command_CloseUnowned)(nil),
+		(*Command_ReportLag)(nil),
 		(*Command_BeginRestore)(nil),
 		(*Command_StageRestore)(nil),
 		(*Command_EndRestore)(nil),
@@ -20183,8 +20266,8 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[99].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[121].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[100].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[122].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -20194,12 +20277,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[123].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[124].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[155].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[156].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -20214,7 +20297,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   200,
+			NumMessages:   201,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -128,7 +128,7 @@ func (c Cells) Record(id uint32) *wire.CellRecord {
 	for w := range Workers.All(c.r) {
 		r.Workers = append(r.Workers, &wire.WorkerRow{
 			Id: w.Id, Name: w.Name, Incarnation: w.Incarnation, Endpoint: w.Endpoint, Zone: w.Zone, Capacity: w.Capacity,
-			State: w.State, Version: w.Version, StateVersion: w.StateVersion, Apps: w.Apps, Types: w.Types,
+			State: w.State, Version: w.Version, StateVersion: w.StateVersion, Apps: w.Apps, Types: w.Types, Lags: w.Lags,
 		})
 	}
 	for _, other := range c.Others() {

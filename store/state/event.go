@@ -9,7 +9,7 @@ const (
 	// EventSession means that a session was opened, closed, expired or put to sleep, that its owner or epoch changed,
 	// or that its migration began or ended. Attachments and writes cause no event.
 	EventSession EventKind = iota + 1
-	// EventWorker means that a worker registered, was fenced, changed its state, or reported a different set of apps.
+	// EventWorker means that a worker registered, was fenced, changed its state or its apps, or began or ceased to lag.
 	EventWorker
 	// EventMigration means that a migration began, pivoted or ended.
 	EventMigration

@@ -125,6 +125,8 @@ type DirectorConfig struct {
 	// Alive is gossip's view of a worker. It must not block.
 	Alive func(workerID string) (alive, known bool)
 	Call  Calls
+	// Lags, if set, reports whether a worker's replica is behind. It must not block.
+	Lags func(workerID string) bool
 	// Fencing gives access to the voters, whose promises must expire before a fence.
 	Fencing Fencing
 	// Probe, if set, probes the machine of a worker whose renewals are overdue. Silence is evidence of death.

@@ -30,6 +30,7 @@ type maintenance struct {
 	nextOverdue time.Duration
 	*counts
 
+	reportingLags     bool
 	assigning, waking bool
 	// attachedAfter and detachedAfter are the session ids after which the next batch of
 	// assignments starts, for sessions with and without clients.
@@ -107,6 +108,22 @@ func (r *run) queueWakeups(nowUS uint64, s *store.Reader) {
 		k.waking = false
 		r.scanSoon = r.scanSoon || err == nil
 	})
+}
+
+// queueLagReports records in the log which workers lag, so that all nodes and cells place new sessions elsewhere.
+func (r *run) queueLagReports(workers []*wire.WorkerRow) {
+	k := &r.maint
+	if k.reportingLags || r.cfg.Lags == nil {
+		return
+	}
+	var batch []proposal
+	for _, w := range workers {
+		if lags := r.cfg.Lags(w.GetId()); lags != w.GetLags() && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED {
+			report := &wire.ReportLag{Owner: &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, Lags: lags}
+			batch = append(batch, proposal{&wire.Command{Kind: &wire.Command_ReportLag{ReportLag: report}}, ignoreResult})
+		}
+	}
+	k.reportingLags = r.enqueueMaintenance(batch, func(error) { k.reportingLags = false })
 }
 
 // assignOwnerlessNow assigns the next batch of ownerless sessions without waiting for a scan.

@@ -270,6 +270,7 @@ func (r *run) scanStore(now time.Duration) {
 		starts = r.planJobs(now, nowUS, s)
 	})
 	r.updateSuspicions(now, workers)
+	r.queueLagReports(workers)
 	for _, m := range orphans {
 		r.adoptMigration(m)
 	}

@@ -144,7 +144,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 // registration needs only the former, so the node would otherwise get sessions that it cannot serve.
 func (k *Keeper) awaitWorkingLog(ctx context.Context) error {
 	group := k.cfg.Group
-	for group.CannotAppend() || group.Contact().CutOff || group.Barrier(ctx) != nil {
+	for group.CannotAppend() || group.Contact().CutOff || group.Contact().Lag == contact.FarBehind || group.Barrier(ctx) != nil {
 		if err := env.Sleep(ctx, k.cfg.Clock, claimInterval); err != nil {
 			return err
 		}

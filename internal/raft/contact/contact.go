@@ -43,6 +43,8 @@ const (
 // Ping is the request that servers send to each other.
 type Ping struct {
 	From string `json:"from"`
+	// Applied is the index of the last entry in the sender's replica.
+	Applied uint64 `json:"applied,omitempty"`
 	// Hears is the id of the leader whose messages reach the sender, or empty.
 	Hears string `json:"hears,omitempty"`
 	// Doubts is true if the sender's leader has been late. The recipient then compares its links too.
@@ -65,6 +67,8 @@ type Pong struct {
 	QuorumTerm uint64 `json:"quorum_term,omitempty"`
 	// Leads is true if the responder is the leader.
 	Leads bool `json:"leads,omitempty"`
+	// Lag is the leader's verdict on the replica of the ping's sender.
+	Lag Lag `json:"lag,omitempty"`
 	// Commit is the responder's commit index.
 	Commit uint64 `json:"commit,omitempty"`
 	// Uncommitted counts the entries after Commit in the responder's log.
@@ -83,6 +87,8 @@ type Facts struct {
 	Leader string // the id of the leader that Raft knows, or empty
 	Term   uint64
 	Voters []string
+	// Applied is the index of the last entry in this server's replica.
+	Applied uint64
 	// LastContact is when a leader was last heard. Only its changes matter.
 	LastContact time.Time
 	// LastIndex is the end of this server's log, and Commit its commit index.
@@ -128,6 +134,8 @@ func (l Loss) String() string {
 
 // Status is the result of a round.
 type Status struct {
+	// Lag is the last verdict of a leader on this server's replica.
+	Lag Lag
 	// Loss is set once it has lasted for PatienceRounds, also in an outage of the whole cell. The server's replica may
 	// then be out of date.
 	Loss Loss
@@ -266,7 +274,7 @@ func dropOld[T any](messages map[string]received[T], oldest int) {
 
 // NextPing returns the ping of this round, and the ids of its recipients.
 func (t *Tracker) NextPing() (ping Ping, to []string) {
-	ping = Ping{From: t.self, Doubts: t.hasDoubts(), Distrusts: t.distrustsLeader(), round: t.round}
+	ping = Ping{From: t.self, Applied: t.facts.Applied, Doubts: t.hasDoubts(), Distrusts: t.distrustsLeader(), round: t.round}
 	t.padIfDue(&ping)
 	if t.consents() {
 		ping.ConsentTerm = t.facts.Term

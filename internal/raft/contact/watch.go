@@ -20,7 +20,7 @@ type Config struct {
 	DiskWait func() time.Duration
 	// Ping sends a ping to the server with the id to.
 	Ping func(ctx context.Context, to string, p Ping) (Pong, error)
-	// OnCutOff is called in each round in which this server is cut off. It must not block.
+	// OnCutOff is called in each round in which this server is cut off or FarBehind. It must not block.
 	OnCutOff func()
 	// OnLateLeader is called when a majority wants to replace the given leader of the given term. It is called on all
 	// voters of that majority at about the same time, and may be called repeatedly. It must not block.
@@ -37,6 +37,8 @@ type Watch struct {
 	mu      sync.Mutex
 	tracker *Tracker
 	load    load
+	lags    lagTable // judges only while this server leads
+	ownLag  Lag
 	// inContact ends when this server is cut off. It is replaced when the server is well again.
 	inContact    context.Context
 	endInContact context.CancelFunc
@@ -78,7 +80,26 @@ func (w *Watch) ServePing(_ context.Context, p Ping) (Pong, error) {
 	pong := w.tracker.ReceivePing(p)
 	pong.Busy = w.load.estimate(w.cfg.Clock.Now())
 	pong.DiskWait = w.cfg.DiskWait()
+	pong.Lag = w.lags.receivePing(p)
 	return pong, nil
+}
+
+// Lags reports whether this server leads, and finds the replica of the server with the given id behind.
+func (w *Watch) Lags(id string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.lags.replicas[id].lag != 0
+}
+
+// judgeLags lets a leader judge the other replicas, and returns the verdict on this server's. w.mu is held.
+func (w *Watch) judgeLags(f Facts) Lag {
+	if f.Leader == w.cfg.Self {
+		w.lags.beginRound(f)
+		w.ownLag = 0
+	} else {
+		w.lags = lagTable{}
+	}
+	return w.ownLag
 }
 
 // Run plays rounds until ctx ends, and then waits for its goroutines.
@@ -92,13 +113,14 @@ func (w *Watch) Run(ctx context.Context) {
 		w.load.beginRound(now, w.cfg.Round, facts.Traffic)
 		facts.Busy = w.load.estimate(now)
 		status := w.tracker.BeginRound(facts)
+		status.Lag = w.judgeLags(facts)
 		ping, recipients := w.tracker.NextPing()
 		w.mu.Unlock()
 		w.publish(status)
 		for _, id := range recipients {
 			jobs.Go(func() { w.sendPing(ctx, id, ping) })
 		}
-		if status.CutOff {
+		if status.CutOff || status.Lag == FarBehind {
 			w.cfg.OnCutOff()
 		}
 		if ping.Replace != "" {
@@ -122,6 +144,8 @@ func (w *Watch) publish(now Status) {
 			"this node is cut off from a working majority: it gives up its sessions, and refuses clients",
 			"why", now.Loss.String(),
 		)
+	case now.Lag > before.Lag && !now.CutOff:
+		w.cfg.Log.Warn("this node's replica is behind: it gets no new sessions", "keeps_its_sessions", now.Lag != FarBehind)
 	case before.Loss != 0 && now.Loss == 0:
 		w.cfg.Log.Info("this node takes part in the log again")
 	}
@@ -139,4 +163,7 @@ func (w *Watch) sendPing(ctx context.Context, to string, ping Ping) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.tracker.ReceivePong(to, ping, pong, w.cfg.Clock.Now()-began)
+	if pong.Leads {
+		w.ownLag = pong.Lag
+	}
 }

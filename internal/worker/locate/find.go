@@ -139,12 +139,12 @@ func (r *Router) EnsureOwner(ctx context.Context, session string, loc *wire.Loca
 
 // wakeHere proposes this worker as the owner of an idle session that has no owner; the parameter epoch is the session's
 // last epoch. It returns the session's location after the proposal, whose owner may be another worker. It returns nil
-// if the proposal fails, or if this worker is unsuitable because it is not active or lacks the session's app.
+// if the proposal fails, or if this worker is unsuitable because it is not active, lags or lacks the session's app.
 func (r *Router) wakeHere(ctx context.Context, session string, epoch uint64) *wire.Location {
 	self, suited := r.cfg.Self(), false
 	r.cfg.View(func(st *store.Reader) {
 		row := st.Worker(self.GetWorker())
-		suited = row.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && !st.LacksApp(row, session)
+		suited = row.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && !row.GetLags() && !st.LacksApp(row, session)
 	})
 	if !suited || !r.cfg.Serving() {
 		return nil

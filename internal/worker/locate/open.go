@@ -131,14 +131,14 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 	}
 }
 
-// chooseFirstOwner returns the owner for a new session. That is normally this worker. But if this worker is draining or
+// chooseFirstOwner returns the owner for a new session. That is normally this worker. But if this worker drains, lags or
 // lacks the session's app, or if another cell has forwarded the Open, chooseFirstOwner picks among all suitable workers
 // that seem alive. A client that cannot reach the chosen worker can have another node relay its requests.
 func (r *Router) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	owner := r.cfg.Self()
 	r.cfg.View(func(st *store.Reader) {
 		self := st.Worker(owner.GetWorker())
-		if !forwarded && self.GetState() != wire.WorkerState_WORKER_STATE_DRAINING && !st.LacksApp(self, session) {
+		if !forwarded && self.GetState() != wire.WorkerState_WORKER_STATE_DRAINING && !self.GetLags() && !st.LacksApp(self, session) {
 			return
 		}
 		candidates := migrate.Candidates(st.Workers())
