@@ -106,6 +106,16 @@ var regressions = []Mutant{
 		},
 	},
 	{
+		Name:      "leader-that-loses-large-packets-stays",
+		Invariant: "P11",
+		Fault:     "only small pings judge a leader whose entries do not arrive",
+		Package:   "test/sim",
+		Test:      "TestServiceDuringEachImpairment/voters=3/role=leader/fault=large/dir=both",
+		Edits: []Edit{
+			{"internal/raft/contact/verdict.go", "ping.Padding = padding", "_ = padding"},
+		},
+	},
+	{
 		Name:      "undialable-leader-stays",
 		Invariant: "P11",
 		Fault:     "a leader that nobody can dial keeps its leadership",

@@ -157,6 +157,9 @@ func (s *platterSink) Close() error {
 	})
 	var last raft.Log
 	received := d.openedLog().GetLog(s.snap.meta.Index, &last) != nil || last.Term != s.snap.meta.Term
+	if received {
+		d.told("snapshot-received")
+	}
 	d.mu.Lock()
 	unlucky := err == nil && received && s.v.session == d.session && !d.lucky && d.rng.IntN(unluckyReceiptOf) == 0
 	if unlucky {

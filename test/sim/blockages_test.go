@@ -147,7 +147,7 @@ func (s *stage) checkBlockage(j *jury, b blockage) time.Duration {
 	s.block(b)
 	late, closeLate := s.pathOfNewClient("a new client", 3, via, false)
 	defer closeLate()
-	paths := append(pathsVia(via), relayed, late)
+	paths := append(pathsVia(via), relayed, late, pathOfNewSessions(s.other))
 	failures, longest := j.demandService(paths, s.serviceTime())
 	settled := s.statusAt(observer)
 	later, _ := j.demandService(paths, s.serviceTime())

@@ -66,10 +66,13 @@ type link struct {
 	delay     time.Duration // on top of latency
 	jitter    time.Duration
 	late      float64 // the part of the large writes to streams that is diverted; see lateCopies
-	loss, dup float64 // packets only: streams repeat what is lost by themselves
+	loss, dup float64 // streams repeat what is lost, and drop duplicates; see retransmit
 	dials     dialFate
 	// segmentBytesMax, if set, stops a stream at its first larger write, as a path that drops large packets does.
 	segmentBytesMax int
+	// bytesPerSecond, if set, is the rate that the link's streams share. Their queue is empty at busyUntil.
+	bytesPerSecond int
+	busyUntil      time.Time
 }
 
 func newNetwork(seed uint64) *network {
@@ -187,6 +190,19 @@ func (n *network) fits(from, to string) func(segment) bool {
 		limit = l.segmentBytesMax
 	}
 	return func(s segment) bool { return limit == 0 || len(s.data) <= limit }
+}
+
+// queue returns how long a write to a stream takes at the link's rate, behind the earlier writes.
+func (n *network) queue(from, to string, bytes int) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	l := n.links[[2]string{from, to}]
+	if l == nil || l.bytesPerSecond == 0 {
+		return 0
+	}
+	wait := max(time.Until(l.busyUntil), 0) + time.Duration(bytes)*time.Second/time.Duration(l.bytesPerSecond)
+	l.busyUntil = time.Now().Add(wait)
+	return wait
 }
 
 // transit draws what becomes of one packet: its delays, one for each copy.
@@ -323,6 +339,8 @@ func (h host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 			there = -1
 		case fate == dialsAccepted:
 			return h.connect(addr, to)
+		case h.n.drawLost(h.ip, to, 1)+h.n.drawLost(to, h.ip, 1) > 0:
+			there = -1
 		}
 		if there >= 0 && back >= 0 {
 			wait = there + back

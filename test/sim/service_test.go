@@ -96,6 +96,25 @@ func pathsVia(via *machine) []writePath {
 	}
 }
 
+// pathOfLargeValues writes values that need several full packets.
+var pathOfLargeValues = writePath{"a client with large values", func(ctx context.Context, wit witness) error {
+	_, err := wit.session.Put(ctx, "large", randomBytes(4*packetBytes))
+	return err
+}}
+
+// pathOfNewSessions does not write to the witness, but to a new session for which it prefers the witness's home.
+func pathOfNewSessions(c *client) writePath {
+	return writePath{"a new session beside it", func(ctx context.Context, wit witness) error {
+		session, err := c.c.Open(ctx, baton.OpenOptions{Node: wit.home.name, TTL: time.Minute})
+		if err != nil {
+			return err
+		}
+		_, err = session.Put(ctx, "first", nil)
+		go func() { _ = session.Destroy(c.within(callTime)) }() // that is no part of the wait
+		return err
+	}}
+}
+
 // writeEvery is the pause between the writes of one path to one witness.
 const writeEvery = time.Second
 

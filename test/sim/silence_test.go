@@ -1,10 +1,12 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/node/incarnation"
+	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -109,6 +111,24 @@ func TestLostMachineIsReplacedQuickly(t *testing.T) {
 			}
 			s.net.heal()
 			s.healthy()
+		}
+	})
+}
+
+// With a long lease, gossip reports a lost machine before its renewals are overdue.
+func TestGossipBeginsAFailover(t *testing.T) {
+	g := lightLAN
+	g.leases = []time.Duration{lease.TMax}
+	gradedSceneOfVoters(t, g, 3, func(s *stage) {
+		lost := s.followers()[0]
+		session := s.openAt("s", lost, time.Hour)
+		time.Sleep(2 * lease.TMax) // a new incarnation is fenced only when it has had time to renew its lease
+		lost.stop(false)           // no supervisor reports it, and no port refuses
+		s.bump(session)
+		s.expectCount(session, "2")
+		// A fence gives the reason with which the suspicion began.
+		if session.Owner().Name == lost.name || !strings.Contains(s.story(), `why="dead by gossip"`) {
+			t.Errorf("want a failover for the reason \"dead by gossip\"; %s owns the session", session.Owner().Name)
 		}
 	})
 }

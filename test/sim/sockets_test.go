@@ -174,6 +174,8 @@ type segment struct {
 	data []byte
 	at   time.Time
 	fin  bool
+	// lost counts the packets that must be repeated, and backoffs the repeats in a row of which none has arrived.
+	lost, backoffs int
 }
 
 // stream is one end of a TCP connection. What the other end wrote arrives in
@@ -285,13 +287,7 @@ func (s *stream) send(seg segment) error {
 		}
 		return errors.Join(syscall.EPIPE)
 	}
-	seg.at = time.Now().Add(max(0, d))
-	if n := len(p.way); n > 0 && p.way[n-1].at.After(seg.at) {
-		seg.at = p.way[n-1].at
-	}
-	p.way = append(p.way, seg)
-	p.held += len(seg.data)
-	afterFunc(time.Until(seg.at), p.arrive)
+	p.enqueue(seg, max(0, d)+s.n.queue(s.host, s.remote, len(seg.data)))
 	return nil
 }
 
@@ -311,7 +307,7 @@ func (s *stream) arrive() {
 	fits := s.n.fits(s.remote, s.host)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for !s.severed && len(s.way) > 0 && fits(s.way[0]) && !s.way[0].at.After(time.Now()) {
+	for !s.severed && len(s.way) > 0 && fits(s.way[0]) && !s.way[0].at.After(time.Now()) && s.retransmit(&s.way[0]) {
 		s.ready = append(s.ready, s.way[0].data...)
 		s.fin = s.fin || s.way[0].fin
 		s.way = s.way[1:]

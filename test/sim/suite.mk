@@ -13,7 +13,7 @@ CELLS       ?= 1,3,10,30
 
 # The tests that have a target of their own. make sim-others runs the rest.
 SIM_RANDOM    = TestSim
-SIM_BLOCKAGES = TestServiceDuringEachBlockage
+SIM_BLOCKAGES = TestServiceDuringEach(Blockage|Impairment)
 SIM_STREAMS   = ^TestStreams
 SIM_WORKFLOWS = ^Test(Workflows|Waits)
 SIM_CELLS     = TestCellsGrowAndShrink$$|TestCellIsRestored
@@ -30,7 +30,7 @@ sim: ## clusters in virtual time under faults drawn from SEEDS="1,5-9", HOURS=â€
 	done
 
 .PHONY: test-blockages
-test-blockages: ## each node and each link is blocked, in each direction and on each port, and all sessions must be served; simulated
+test-blockages: ## nodes and links are blocked, lossy or slow, in each direction, and all sessions must be served; simulated
 	BATON_BLOCKAGES=all $(GOTEST) -count=1 -v -timeout 1h -run '$(SIM_BLOCKAGES)' ./test/sim
 
 .PHONY: sim-streams

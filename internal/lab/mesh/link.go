@@ -28,6 +28,8 @@ type Policy struct {
 	Dialled time.Duration
 	// Loss and Dup are probabilities, 0 to 1, for a packet. Streams ignore them.
 	Loss, Dup float64
+	// StreamLoss is the probability that stream bytes wait as if TCP had to repeat them, and that a repeat is lost too.
+	StreamLoss float64
 	// Reorder is the probability that a packet is held back for ReorderBy, so that
 	// those behind it overtake it. Streams ignore it.
 	Reorder float64
@@ -40,6 +42,8 @@ const (
 	// ReorderBy is longer than what lies between the packets of a burst, and than
 	// QUIC waits for one that is missing.
 	ReorderBy = 30 * time.Millisecond
+	// retransmitMin is Linux's shortest timeout for a lost segment. It doubles with each repeat, here up to retransmitMax.
+	retransmitMin, retransmitMax = 200 * time.Millisecond, 800 * time.Millisecond
 	// queueMax is a router's queue.
 	queueMax = 200 * time.Millisecond
 )
@@ -144,6 +148,9 @@ func (l *link) chunk(size int, dialled bool) time.Duration {
 	d := l.wait(l.policy) + l.pass(l.policy, time.Now(), size)
 	if dialled {
 		d += l.policy.Dialled
+	}
+	for timeout := retransmitMin; timeout <= retransmitMax && l.rng.Float64() < l.policy.StreamLoss; timeout *= 2 {
+		d += timeout
 	}
 	return d
 }

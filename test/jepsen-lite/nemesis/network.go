@@ -60,6 +60,7 @@ func add(a, b mesh.Policy) mesh.Policy {
 		Jitter:      max(a.Jitter, b.Jitter),
 		Dialled:     max(a.Dialled, b.Dialled),
 		Loss:        max(a.Loss, b.Loss),
+		StreamLoss:  max(a.StreamLoss, b.StreamLoss),
 		Dup:         max(a.Dup, b.Dup),
 		Reorder:     max(a.Reorder, b.Reorder),
 		Rate:        stricter(a.Rate, b.Rate),
@@ -116,6 +117,11 @@ func (r *Runner) hops(ctx context.Context, f Fault, node int, rng *rand.Rand) []
 		return r.around(node, true, false, false)
 	case OneWayOut:
 		return r.around(node, false, true, false)
+	case LossyNode:
+		hops = r.around(node, true, true, false)
+		for i := range hops {
+			hops[i].policy = mesh.Policy{Loss: 0.25, StreamLoss: 0.25}
+		}
 	case Halves:
 		return r.halves(rng, both)
 	case Ring:

@@ -19,7 +19,7 @@ const (
 )
 
 // DefaultPlan is a Plan that begins with the opening: the leader is isolated, then an owner that does
-// not lead, then a node's links work one way, and then nobody can dial a node. Each of these faults
+// not lead, then a node's links work one way, then nobody can dial a node, and then the leader loses packets. Each fault
 // hits a healthy cluster, and a node that owns sessions. A plan that is too short for the opening has it all the same.
 func DefaultPlan(seed uint64, length, warm time.Duration, nodes int, kinds []Kind) []Fault {
 	rng := rand.New(rand.NewPCG(seed, 2))
@@ -32,6 +32,7 @@ func DefaultPlan(seed uint64, length, warm time.Duration, nodes int, kinds []Kin
 			Fault{Kind: NoDialIn, Target: Leader, Ports: mesh.MgmtPort | mesh.UserPort},
 			Fault{Kind: NoDialIn, Target: Owner, Ports: mesh.MgmtPort},
 		),
+		{Kind: LossyNode, Target: Leader},
 	}
 	for i := range opening {
 		f := &opening[i]

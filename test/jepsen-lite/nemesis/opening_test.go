@@ -47,11 +47,14 @@ func (w *ownedWorld) describe() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for node := range 3 {
-		var in, out, closed int
+		var in, out, closed, lossy int
 		for other := range 3 {
 			to := w.links[[2]string{mesh.Node(other), mesh.Node(node)}]
 			if to.Blocked {
 				in++
+			}
+			if to.StreamLoss > 0 {
+				lossy++
 			}
 			if to.Closed&mesh.MgmtPort != 0 {
 				closed++
@@ -71,6 +74,8 @@ func (w *ownedWorld) describe() string {
 			return "one way"
 		case closed == 2:
 			return "port closed"
+		case lossy == 2 && node == w.leader:
+			return "lossy leader"
 		}
 	}
 	return "something else"
@@ -79,7 +84,7 @@ func (w *ownedWorld) describe() string {
 // TestEachDefaultRunHasTheOpening carries out default plans after a setup that takes longer than their first faults.
 func TestEachDefaultRunHasTheOpening(t *testing.T) {
 	const setup, warm = 20 * time.Second, 3 * time.Second
-	want := []string{"leader isolated", "owner isolated", "one way", "port closed"}
+	want := []string{"leader isolated", "owner isolated", "one way", "port closed", "lossy leader"}
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
 			length := []time.Duration{time.Second, 30 * time.Second, time.Minute}[seed%3]

@@ -33,6 +33,7 @@ const (
 	ClientCut  Kind = "client-cut"   // clients from the owner of a session, no more
 	Slow       Kind = "slow"         // delay and jitter everywhere
 	Lossy      Kind = "lossy"        // packets lost and duplicated everywhere
+	LossyNode  Kind = "lossy-node"   // a quarter of the packets between a node and the other nodes lost, also those of TCP
 	Sever      Kind = "sever"        // all streams between nodes reset, again and again
 	MoveLead   Kind = "move-leader"  // leadership handed on
 	MoveVote   Kind = "move-vote"    // a voter's vote goes to a spare, and on
@@ -75,7 +76,7 @@ var Kinds = []Kind{
 	Kill, Pause, Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, ClientCut, Slow, Lossy,
 	Sever, MoveLead, MoveVote, Drain, Migrate, Roll, KillAll, PauseKill, Flap, KillTwice, FenceLate, Late, Oversleep,
 	Reorder, Rate, DiskFull, SyncFail, DiskStall, FlipLog, FlipSnap, CutFile, LoseFile, Wipe, Skew, Step, Sleep, Jobs,
-	NoMemory, Alone, Service, OldProofs, NoDialIn, NoDialOut, NoDialLink, Estrange, AppDeploy, AppKill,
+	NoMemory, Alone, Service, OldProofs, NoDialIn, NoDialOut, NoDialLink, Estrange, LossyNode, AppDeploy, AppKill,
 }
 
 // OptionalKinds lists the faults that a plan has only on request.
@@ -110,6 +111,7 @@ func (k Kind) hitsMinority() bool {
 		Estrange,
 		ClientCut,
 		LinkDown,
+		LossyNode,
 		DiskFull,
 		SyncFail,
 		DiskStall,
