@@ -277,6 +277,12 @@ func (s *Session) OnMove(f func(Move)) {
 	})
 }
 
+// OnOffline sets the function that is called with true when the client has lost contact with the
+// session, and with false when it has contact again. The client reconnects by itself, and calls
+// wait meanwhile. If the session is offline already, f is called at once. It is not called for
+// the end of the session: see [Session.Done].
+func (s *Session) OnOffline(f func(isOffline bool)) { s.s.OnOffline(f) }
+
 // Done returns a channel that is closed when the session has ended for this client. Err
 // then returns the reason. The function of OnPush may still get pushes that arrived before.
 func (s *Session) Done() <-chan struct{} { return s.s.Done() }

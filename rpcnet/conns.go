@@ -25,8 +25,6 @@ type serverConn struct {
 	resumed bool
 	since   time.Duration // the clock's elapsed time when it was accepted
 	writer  connWriter
-	// heartbeat is the interval between heartbeats to the client; 0: none.
-	heartbeat time.Duration
 	// sessionsMax bounds len(sessions), unless the connection is a relay's. Warm streams may exceed it by warmMax.
 	sessionsMax, warmMax int
 	slowed               atomic.Int64 // refusals beyond the rate limit; see throttle.go

@@ -2,7 +2,6 @@ package rpcnet
 
 import (
 	"net"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
@@ -16,17 +15,15 @@ const StreamsPerPageSession = 3
 
 // ServeConn serves the streams of a connection that a gateway has accepted, and
 // returns when the connection has ended. Each stream carries the frames of a
-// baton/1 stream. heartbeat is the interval between heartbeats, or 0 for none.
-// A stream is reset if its client sends nothing for heartbeatsMissed intervals.
-// holding is the connection's part of ServerConfig.Budget.
-func (s *Server) ServeConn(mc MuxConn, holding *connlimit.Holding, heartbeat time.Duration) {
-	s.serveGateway(mc, holding, heartbeat, func(c *serverConn) {
+// baton/1 stream. holding is the connection's part of ServerConfig.Budget.
+func (s *Server) ServeConn(mc MuxConn, holding *connlimit.Holding) {
+	s.serveGateway(mc, holding, func(c *serverConn) {
 		c.sessionsMax, c.warmMax = (StreamsPerPageSession-1)*c.sessionsMax, c.sessionsMax
 		s.serveStreams(c, &s.shared)
 	})
 }
 
-func (s *Server) serveGateway(mc MuxConn, holding *connlimit.Holding, heartbeat time.Duration, serve func(*serverConn)) {
+func (s *Server) serveGateway(mc MuxConn, holding *connlimit.Holding, serve func(*serverConn)) {
 	s.mu.Lock()
 	closing := s.closing
 	if !closing {
@@ -38,9 +35,7 @@ func (s *Server) serveGateway(mc MuxConn, holding *connlimit.Holding, heartbeat 
 		return
 	}
 	defer s.workers.Done()
-	c := s.newConn(mc, holding)
-	c.heartbeat = heartbeat
-	serve(c)
+	serve(s.newConn(mc, holding))
 }
 
 // AdmitGatewayConn counts a gateway's connection against the server's limits. The caller

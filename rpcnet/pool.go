@@ -93,13 +93,30 @@ func (pc *PooledConn) Stats() quic.ConnectionStats { return pc.qc.ConnectionStat
 // AckMark is a value that changes when the other end of a connection acknowledges a packet. That shows that the connection
 // works in both directions. Received packets do not: a node behind a closed port still sends.
 //
-// quic-go does not count acknowledgements, but each gives it a new sample of the round trip, in nanoseconds.
-type AckMark struct{ latest, smoothed, deviation time.Duration }
+// quic-go does not count acknowledgements, but each gives it a new sample of the round trip, in nanoseconds. Over TCP
+// they cannot be seen, so whatever arrives counts: a sender soon stops without them.
+type AckMark struct {
+	latest, smoothed, deviation time.Duration
+	received                    uint64
+}
+
+// pinger is a MuxConn over TCP.
+type pinger interface{ Ping() bool }
 
 // AckMark returns the connection's present AckMark.
 func (pc *PooledConn) AckMark() AckMark {
 	s := pc.Stats()
-	return AckMark{s.LatestRTT, s.SmoothedRTT, s.MeanDeviation}
+	if _, ok := pc.qc.(pinger); ok {
+		return AckMark{received: s.PacketsReceived}
+	}
+	return AckMark{latest: s.LatestRTT, smoothed: s.SmoothedRTT, deviation: s.MeanDeviation}
+}
+
+// Ping makes the other end of a connection over TCP change the AckMark. Over QUIC any frame does so, and Ping does nothing.
+func (pc *PooledConn) Ping() {
+	if p, ok := pc.qc.(pinger); ok {
+		p.Ping()
+	}
 }
 
 // NewSendQueue returns a queue that writes to qs, a stream of this connection.

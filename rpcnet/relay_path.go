@@ -233,7 +233,7 @@ func (s *Server) BlockedNodes() (ids []string) {
 // ServeTunnel serves a stream that the node with the name from relays through a tunnel, and returns when the stream has
 // ended. The caller must have verified that node's certificate. mc stands for the tunnel, and has the protocol ALPNRelay.
 func (s *Server) ServeTunnel(mc MuxConn, stream MuxStream, from string) {
-	s.serveGateway(mc, s.cfg.Budget.AddExempt(), 0, func(c *serverConn) {
+	s.serveGateway(mc, s.cfg.Budget.AddExempt(), func(c *serverConn) {
 		c.secured.Store(&security{alpn: ALPNRelay, version: tls.VersionTLS13, identity: RelayRole + " " + from})
 		s.addConn(c)
 		defer s.removeConn(c)

@@ -292,7 +292,6 @@ func (s *Server) serveStream(st *Stream) {
 	if err != nil {
 		return
 	}
-	defer st.startHeartbeat()()
 	switch k := f.Kind.(type) {
 	case *wire.ClientFrame_Hello:
 		if s.acceptPeerOrEndStream(st, k.Hello.GetVersion(), k.Hello.GetClusterId(), wire.Code_WRONG_CLUSTER) {

@@ -43,11 +43,10 @@ type Stream struct {
 	// holding is the stream's part of ServerConfig.Budget. It includes input, the size of buf.
 	holding         *connlimit.Holding
 	input           connlimit.Gauge
-	frameBytes      int         // what has arrived of the current frame
-	grant           *wire.Grant // see SetGrant
+	frameBytes      int           // what has arrived of the current frame
+	progressAt      time.Duration // when reportProgress is next due for that frame; 0: it was not called
+	grant           *wire.Grant   // see SetGrant
 	isAuthenticated atomic.Bool
-
-	received atomic.Bool // bytes have arrived since the last heartbeat
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -170,8 +169,8 @@ func (st *Stream) recvRaw() ([]byte, error) {
 	if !st.begun {
 		limit = firstBytesMax
 	}
-	st.frameBytes = 0
-	b, err := ReadFrame((*activityReader)(st), limit, st.buf)
+	st.frameBytes, st.progressAt = 0, 0
+	b, err := ReadFrame((*frameReader)(st), limit, st.buf)
 	if err == nil {
 		st.buf = b
 		if st.begun {
@@ -198,7 +197,7 @@ func (st *Stream) recvRaw() ([]byte, error) {
 // OVERLOADED.
 func (st *Stream) Send(f *wire.ServerFrame) error {
 	last := isLastFrame(f)
-	if !last && f.GetAckWanted() == nil && !st.MarkAuthenticated() { // unauthenticated clients get heartbeats too
+	if !last && !st.MarkAuthenticated() {
 		return connlimit.ErrNoSpace
 	}
 	if f.GetAttached() != nil {

@@ -58,8 +58,8 @@ test-disk.needs = mounts
 
 .PHONY: soak-install
 soak-install.minutes = 7
-soak-install.needs = root ip apt-get
-soak-install: test-install test-helm ## the release's packages and its Helm chart
+soak-install.needs = root ip apt-get node npm
+soak-install: test-install test-helm test-lines ## what needs root: the release's packages, its Helm chart, and clients on bad lines
 
 test-capacity.minutes = 120
 test-capacity.needs = linux

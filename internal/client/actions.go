@@ -14,12 +14,14 @@ const (
 	actDial         actionKind = iota + 1 // open a stream to addr for route, send frame
 	actSend                               // send frame on route
 	actCountPackets                       // restart the packet count of route; see machineConfig.gotPackets
+	actRetire                             // open no further stream on the connection of route
 	actDrop                               // finish route's stream and forget it
 	actRelease                            // wake call's caller
 	actPush                               // hand push to the application
 	actSignals                            // hand signals from route to the application
 	actGap                                // report gap to the application
 	actMove                               // notify the application of a move
+	actOffline                            // notify the application of isOffline
 	actAttempt                            // report attempt
 	actHello                              // send addr a background Hello; see healthTable
 	actRenew                              // fetch new credentials for sessionMachine.setCredentials
@@ -29,19 +31,20 @@ const (
 
 // action is an instruction from a sessionMachine to its runner.
 type action struct {
-	kind    actionKind
-	route   int
-	addr    string
-	storm   time.Duration // actDial: the reconnect window of a storm
-	delay   time.Duration // actRenew: the pause before it
-	silent  bool          // actDrop: no response arrived, do not reuse the connection
-	frame   *wire.ClientFrame
-	call    *call
-	push    Push
-	signals *wire.Signals
-	gap     Gap
-	move    Move
-	attempt Attempt
+	kind      actionKind
+	route     int
+	addr      string
+	storm     time.Duration // actDial: the reconnect window of a storm
+	delay     time.Duration // actRenew: the pause before it
+	silent    bool          // actDrop: no response arrived, do not reuse the connection
+	isOffline bool
+	frame     *wire.ClientFrame
+	call      *call
+	push      Push
+	signals   *wire.Signals
+	gap       Gap
+	move      Move
+	attempt   Attempt
 }
 
 // actionQueue collects the output of a sessionMachine: the actions for its

@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"log/slog"
+	"maps"
 	mrand "math/rand/v2"
 	"slices"
 	"sync"
@@ -56,7 +57,7 @@ type ClientConfig struct {
 	// cluster a second connection for each client and a stream for each
 	// session.
 	Standby bool
-	// FixedNodes is set if no node will ever join the cluster. An idle client then
+	// FixedNodes is set if no node will ever join or fall silent. An idle client then
 	// has no timer, so that a test can let virtual time pass at no cost.
 	FixedNodes bool
 	// Credentials, if set, returns the credentials for the cluster's
@@ -175,6 +176,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	}
 	if !cfg.FixedNodes {
 		c.wg.Go(func() { c.followNodes(c.pool.Context()) })
+		c.wg.Go(func() { c.watchLines(c.pool.Context()) })
 	}
 	return c, nil
 }
@@ -300,17 +302,17 @@ func (c *Client) followNodes(ctx context.Context) {
 		}
 		for c.book.isLone() && env.Sleep(ctx, c.cfg.Clock, loneListAge+c.jitter(loneListAge)) == nil {
 			addrs := c.book.others(c.cfg.Clock.Now(), "", false)
-			if i := slices.IndexFunc(addrs, c.pool.HasConnTo); i >= 0 && c.hasSessions() {
+			if i := slices.IndexFunc(addrs, c.pool.HasConnTo); i >= 0 && len(c.listSessions()) > 0 {
 				c.refreshNodes(ctx, addrs[i], rpcnet.DialOptions{})
 			}
 		}
 	}
 }
 
-func (c *Client) hasSessions() bool {
+func (c *Client) listSessions() []*Session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.sessions) > 0
+	return slices.Collect(maps.Keys(c.sessions))
 }
 
 // sendHello sends Hello to addr, and records the nodes in the response.
@@ -526,11 +528,8 @@ func (c *Client) Close() error {
 		return nil
 	}
 	c.closed = true
-	sessions := make([]*Session, 0, len(c.sessions))
-	for s := range c.sessions {
-		sessions = append(sessions, s)
-	}
 	c.mu.Unlock()
+	sessions := c.listSessions()
 	waits := make([]<-chan struct{}, len(sessions))
 	for i, s := range sessions {
 		waits[i] = s.pushDone()

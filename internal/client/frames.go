@@ -122,6 +122,9 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 		m.handleStandbyFrame(now, r, f)
 		return
 	}
+	if r == m.serving {
+		m.noteFrame(now, f)
+	}
 	switch k := f.Kind.(type) {
 	case *wire.ServerFrame_Attached:
 		m.handleAttached(now, r, k.Attached)
@@ -131,9 +134,6 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 		m.handleResponse(now, k.Response)
 	case *wire.ServerFrame_Push:
 		if r == m.serving && k.Push.GetEpoch() >= m.epoch && k.Push.GetSeq() > m.pushes.received {
-			if m.ownerHasRequests() {
-				m.lastActivity = now
-			}
 			m.pushes.receive(now, k.Push)
 		}
 	case *wire.ServerFrame_Signals:
@@ -161,8 +161,8 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 		if r == m.warm {
 			m.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries
 		}
-	case *wire.ServerFrame_AckWanted:
-		m.lastActivity = now
+	case *wire.ServerFrame_AckWanted: // a node also sends it while a large frame arrives
+		m.lastActivity, m.line.uploadAt, m.timeouts = now, now, 0
 		m.sendAck()
 	case *wire.ServerFrame_Standing:
 		if r == m.lookup.attempt && r.mayStandBy {
@@ -229,7 +229,7 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 		m.calls.resend()
 	}
 	m.state.apply(eventAttached)
-	m.serving, m.lookup = r, lookup{}
+	m.serving, m.lookup, m.line = r, lookup{}, lineWatch{}
 	m.lastActivity = now
 	m.setSuccessor(now, &wire.Successor{Node: a.GetSuccessor(), SpreadUs: a.GetSpreadUs(), StandBySoon: a.GetStandBySoon()})
 	if a.GetPivoted() {

@@ -38,6 +38,8 @@ type lookup struct {
 	instead string         // the address to try next, after a hedged attempt
 	busy    bool           // the last node is alive but overloaded: retry it
 	lastErr error
+	// isLineSilent is set if the cause of the lookup is a probe that was not acknowledged.
+	isLineSilent bool
 	// A relay to relayAddr failed, and is not retried before relayAgain.
 	relayAddr  string
 	relayAgain time.Duration
@@ -236,7 +238,7 @@ func (m *sessionMachine) dropAttempt(err error) {
 func (m *sessionMachine) failAttempt(now time.Duration, err error, wait time.Duration, atOnce bool) {
 	m.dropAttempt(err)
 	l := &m.lookup
-	if m.state.hasOwner() && m.lastActivity > l.since && !m.ownerTimedOut(now) {
+	if m.state.hasOwner() && !l.isLineSilent && m.lastActivity > l.since && !m.ownerTimedOut(now) {
 		m.confirmOwner() // the serving route has responded meanwhile
 		m.out.wakeAt(now + m.ownerTimeout())
 		return

@@ -64,6 +64,7 @@ type sessionMachine struct {
 	lookup    lookup // zero unless state.searching
 	storm     storm
 	silence   silenceWatch
+	line      lineWatch
 
 	frozenAt     time.Duration // when the owner froze, if state.frozen
 	lastActivity time.Duration // when the owner or a move's target last sent a frame
@@ -180,11 +181,13 @@ func (m *sessionMachine) tick(now time.Duration) {
 		return
 	}
 	m.tickCalls(now)
+	m.tickRecovery(now)
 	m.tickAttempt(now)
 	m.tickStandby(now)
 	m.tickSilence(now)
 	m.stepLookup(now)
 	m.tickOwner(now)
+	m.tickLine(now)
 	m.flushSignals(now)
 	if m.out.reached(now, m.pushes.ackAt) {
 		m.sendPushAck()

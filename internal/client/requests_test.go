@@ -137,6 +137,8 @@ func describe(a *action) string {
 		return fmt.Sprintf("send %d %s", a.route, describeFrame(a.frame))
 	case actCountPackets:
 		return fmt.Sprintf("listen %d", a.route)
+	case actRetire:
+		return fmt.Sprintf("retire %d", a.route)
 	case actDrop:
 		if a.silent {
 			return fmt.Sprintf("drop %d silent", a.route)

@@ -192,6 +192,11 @@ func (s *Session) OnMove(fn func(Move)) {
 	s.setHandlers(func() { s.onMove = fn })
 }
 
+// OnOffline sets the function that is told whether the session is offline; see baton.Session.OnOffline.
+func (s *Session) OnOffline(fn func(isOffline bool)) {
+	s.do(func(time.Duration) { s.onOffline, s.isOffline = fn, false })
+}
+
 // Detach leaves the session, which lives on until its TTL runs out. Calls in
 // progress fail with NOT_ATTACHED. When ctx ends first, the client has left all
 // the same; the cluster treats it as a lost connection.

@@ -58,6 +58,9 @@ type runner struct {
 	onMove   func(Move)
 	onGap    func(Gap)
 	signals  signalReceiver
+
+	onOffline func(bool)
+	isOffline bool // what onOffline was last told, or is about to be
 }
 
 // clientStream is the client's end of one session stream. Its fields other than
@@ -244,6 +247,10 @@ func (r *runner) doLocked(event func(now time.Duration)) {
 		r.runAction(&actions[i])
 		actions[i] = action{} // keep no payloads
 	}
+	if r.onOffline != nil && r.machine.ended == nil && r.isOffline != r.machine.isOffline() {
+		r.isOffline = !r.isOffline
+		r.queueEvent(action{kind: actOffline, isOffline: r.isOffline})
+	}
 	r.armTimer()
 }
 
@@ -262,6 +269,11 @@ func (r *runner) runAction(a *action) {
 	case actCountPackets:
 		if cs := r.streams[a.route]; cs != nil && cs.pc != nil {
 			cs.before = cs.pc.AckMark()
+			cs.pc.Ping()
+		}
+	case actRetire:
+		if cs := r.streams[a.route]; cs != nil && cs.pc != nil {
+			r.client.pool.Retire(cs.pc)
 		}
 	case actDrop:
 		r.dropStream(a.route, a.silent)
@@ -391,9 +403,12 @@ const callsBytesMax = 2 * (WritesInFlightMax + ReadsInFlightMax) * wire.FrameByt
 
 // readFrames feeds a stream's frames to the machine until it breaks.
 func (r *runner) readFrames(id int, br *bufio.Reader) error {
+	in := &progressReader{br, func() {
+		r.do(func(now time.Duration) { r.machine.handlePart(now, id) })
+	}}
 	var buf []byte
 	for {
-		b, err := rpcnet.ReadFrame(br, wire.FrameBytesMax, buf)
+		b, err := rpcnet.ReadFrame(in, wire.FrameBytesMax, buf)
 		if err != nil {
 			return rpcnet.StreamError(err)
 		}
@@ -538,7 +553,7 @@ func (r *runner) dropPush() {
 
 // runCallback runs the callback for a. It releases r.mu meanwhile.
 func (r *runner) runCallback(a action) {
-	onPush, onMove, onGap, signals := r.onPush, r.onMove, r.onGap, r.signals
+	onPush, onMove, onGap, onOffline, signals := r.onPush, r.onMove, r.onGap, r.onOffline, r.signals
 	if a.kind == actPush {
 		r.inPush = true
 	}
@@ -557,6 +572,10 @@ func (r *runner) runCallback(a action) {
 	case actMove:
 		if onMove != nil {
 			onMove(a.move)
+		}
+	case actOffline:
+		if onOffline != nil {
+			onOffline(a.isOffline)
 		}
 	case actAttempt:
 		if r.cfg.Hooks.OnAttempt != nil {

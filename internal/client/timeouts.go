@@ -71,6 +71,10 @@ func (m *sessionMachine) tickOwner(now time.Duration) {
 	if m.standby.route == nil { // otherwise the slot has passed
 		l.nextAt += max(0, slot-m.cfg.responseTimeout/2)
 	}
+	if m.canProbe() && !alive {
+		m.doubtLine(now, l.nextAt)
+		return
+	}
 	if !m.serving.relay { // otherwise the silent node is the owner behind the relay
 		l.avoid = m.serving.addr
 	}
@@ -90,10 +94,15 @@ func (m *sessionMachine) probeOwner(now, since, wait time.Duration) (end time.Du
 	case !m.out.reached(now, since+wait):
 		return 0, false
 	}
+	m.sendProbe(now)
+	return now + wait, false
+}
+
+// sendProbe sends a frame that changes nothing, and restarts the count of gotPackets.
+func (m *sessionMachine) sendProbe(now time.Duration) {
 	m.probedAt = now
 	m.out.add(action{kind: actCountPackets, route: m.serving.id})
 	m.sendAck()
-	return now + wait, false
 }
 
 // ownerHasRequests reports whether the requests in flight have reached the owner, as
@@ -105,15 +114,15 @@ func (m *sessionMachine) ownerHasRequests() bool {
 }
 
 // canProbe reports whether packets on the serving route show that the awaited
-// node is alive. They do not through a relay, or during a freeze, when the
-// target must respond.
+// node is alive. They do not during a freeze, when the target must respond. A
+// relay stands for the owner, because it ends the stream if it loses the owner.
 func (m *sessionMachine) canProbe() bool {
-	return m.cfg.gotPackets != nil && !m.serving.relay && !m.state.frozen()
+	return m.cfg.gotPackets != nil && !m.state.frozen()
 }
 
 // ownerTimeout returns how long the serving route may be silent.
 func (m *sessionMachine) ownerTimeout() time.Duration {
-	return max(m.cfg.responseTimeout<<m.timeouts, timeoutRTTs*m.cfg.rtt(m.serving.id))
+	return max(m.cfg.responseTimeout<<m.timeouts, m.lineTimeout())
 }
 
 // silentSince returns since when the serving route has owed a response and sent

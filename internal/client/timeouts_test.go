@@ -60,12 +60,12 @@ func TestClientThatSleptListensFirst(t *testing.T) {
 	s.want(s.frame(1, replyFrame(1, 5, "done")), `answer w1 ok "done"`)
 }
 
-// Through a relay it is the node behind that may be gone, whatever is heard.
-func TestRelayTellsNothingOfTheOwner(t *testing.T) {
+// A relay that lives gets as long as an owner, and is also left if nothing comes of it.
+func TestRelayThatServesNothingIsLeft(t *testing.T) {
 	s := listening(t, 0, map[int]bool{1: true})
 	s.m.serving.relay = true
 	s.write("w1")
-	s.want(s.pass(999*ms), "dial 2 b:1 attach standby")
+	s.want(s.pass(7*time.Second), strings.Repeat("listen 1\nsend 1 pushes<=0 ack=1\n", 3)+"dial 2 b:1 attach standby")
 }
 
 // An attempt that a living node is slow to answer goes on, and its connection is

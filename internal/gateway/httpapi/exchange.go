@@ -241,6 +241,10 @@ func bodyTooLargeError(bytesMax int) error {
 	return wire.Errorf(wire.Code_REQUEST_TOO_LARGE, "the body of this request has at most %d bytes", bytesMax)
 }
 
+// stepBytes is how much of a body must travel within its time limit. So a large body may take long on a slow line, but
+// a sender that only trickles bytes does not keep its place.
+const stepBytes = 32 << 10
+
 // readBody reads the body into x.body, and checks that it is JSON. It calls reserve before it
 // allocates memory.
 func (x *exchange) readBody(bytesMax int, reserve func(admission.Usage) error) error {
@@ -251,13 +255,16 @@ func (x *exchange) readBody(bytesMax int, reserve func(admission.Usage) error) e
 	case length > int64(bytesMax):
 		return bodyTooLargeError(bytesMax)
 	}
-	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(x.api.limits.bodyTime)) // HTTP/1 supports deadlines
 	if length < 0 {
 		length = int64(bytesMax)
 	}
 	most := int(length) + 1 // the spare byte lets Read report the end
 	size := min(firstReadBytes, most)
-	for {
+	for stepEnd := 0; ; {
+		if len(x.body) >= stepEnd {
+			stepEnd = len(x.body) + stepBytes
+			_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(x.api.limits.bodyTime)) // HTTP/1 supports deadlines
+		}
 		if len(x.body) == cap(x.body) {
 			if err := reserve(admission.Usage{Bytes: size - cap(x.body)}); err != nil {
 				return err
@@ -265,14 +272,19 @@ func (x *exchange) readBody(bytesMax int, reserve func(admission.Usage) error) e
 			x.body = append(make([]byte, 0, size), x.body...)
 			size = min(2*size, most)
 		}
-		n, err := x.r.Body.Read(x.body[len(x.body):cap(x.body)])
+		n, err := x.r.Body.Read(x.body[len(x.body):min(cap(x.body), stepEnd)])
 		switch x.body = x.body[:len(x.body)+n]; {
 		case len(x.body) > bytesMax:
 			return bodyTooLargeError(bytesMax)
 		case errors.Is(err, io.EOF):
 			return x.checkBody()
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return wire.Errorf(wire.Code_REQUEST_TIMEOUT, "the body did not arrive within %v", x.api.limits.bodyTime)
+			return wire.Errorf(
+				wire.Code_REQUEST_TIMEOUT,
+				"the body arrives too slowly: send at least %d bytes in %v",
+				stepBytes,
+				x.api.limits.bodyTime,
+			)
 		case err != nil:
 			return wire.Errorf(wire.Code_BAD_REQUEST, "cannot read the body: %v", err)
 		}
@@ -336,13 +348,23 @@ var (
 
 // write sends the response.
 func (x *exchange) write(status int, contentType []string, body []byte) {
-	x.extendWriteDeadline()
 	h := x.w.Header()
 	if contentType != nil {
 		h["Content-Type"], h["Content-Length"] = contentType, []string{strconv.Itoa(len(body))}
 	}
 	x.w.WriteHeader(status)
-	_, _ = x.w.Write(body) // it fails only if the client is gone
+	_ = x.send(body) // it fails only if the client is gone
+}
+
+// send writes b to the response, with a new deadline for each step.
+func (x *exchange) send(b []byte) error {
+	for {
+		x.extendWriteDeadline()
+		n, err := x.w.Write(b[:min(len(b), stepBytes)])
+		if b = b[n:]; err != nil || len(b) == 0 {
+			return err
+		}
+	}
 }
 
 func (x *exchange) extendWriteDeadline() {

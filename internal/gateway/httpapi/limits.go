@@ -26,8 +26,8 @@ const (
 
 // limits holds the limits that tests change. docs/reference/http.md lists all limits.
 type limits struct {
-	bodyTime                 time.Duration // to receive a request's body
-	writeTime                time.Duration // to send a response, or a batch of events
+	bodyTime                 time.Duration // to receive stepBytes of a request's body
+	writeTime                time.Duration // to send stepBytes of a response, or of a batch of events
 	heartbeat                time.Duration // between the heartbeats of a stream
 	unauthenticatedPerSecond int           // requests without valid credentials
 	// The bytes of pending are bodies and responses, and those of streams are the views that they hold.

@@ -57,9 +57,12 @@ func (p *page) send(kind byte, id uint32, payload []byte) error {
 // receiveUntil handles records until done reports true.
 func (p *page) receiveUntil(done func() bool) error {
 	for !done() {
-		b, err := rpcnet.ReadFrame(p.ws.r, partBytesMax, nil)
+		b, err := rpcnet.ReadFrame(p.ws.r, channels.RecordHeaderBytes+channels.RecordDataMax, nil)
 		if err != nil {
 			return net.ErrClosed
+		}
+		if b[0] == channels.RecordHeartbeat {
+			continue
 		}
 		if b[0] == channels.RecordPing {
 			p.pongs += int(b[channels.RecordHeaderBytes])

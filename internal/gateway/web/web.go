@@ -27,10 +27,6 @@ import (
 const (
 	// Path is the URL path for WebSockets.
 	Path = channels.Path
-	// heartbeat is the interval between heartbeats to a client. After three
-	// missed heartbeats, a lost client is detected within 16 s. A page considers
-	// a node lost after two.
-	heartbeat = 4 * time.Second
 	// Limits of HTTP requests, which are few, small and quick to serve.
 	headerBytesMax = 16 << 10
 	headerTimeout  = 5 * time.Second

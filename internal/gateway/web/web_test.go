@@ -14,14 +14,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/coder/websocket"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -32,11 +30,9 @@ import (
 
 // node is a user port whose sessions answer each request with its payload.
 type node struct {
-	addr  string
-	clock *beatClock
-	acks  chan *wire.PushAck  // received
-	sent  chan error          // of the method flood, what ended it
-	left  chan *rpcnet.Stream // those that the method leave was called on
+	addr string
+	sent chan error          // of the method flood, what ended it
+	left chan *rpcnet.Stream // those that the method leave was called on
 }
 
 func startNode(t *testing.T, edit func(*rpcnet.ServerConfig)) *node {
@@ -48,11 +44,9 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 	packet, err := net.ListenPacket("udp", "127.0.0.1:0")
 	rig.Must(t, err)
 	n := &node{
-		addr:  packet.LocalAddr().String(),
-		clock: &beatClock{},
-		acks:  make(chan *wire.PushAck, 16),
-		sent:  make(chan error, 1),
-		left:  make(chan *rpcnet.Stream, 1),
+		addr: packet.LocalAddr().String(),
+		sent: make(chan error, 1),
+		left: make(chan *rpcnet.Stream, 1),
 	}
 	tcp, err := net.Listen("tcp", n.addr)
 	if err != nil {
@@ -65,7 +59,7 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 	rig.Must(t, err)
 	base := &tls.Config{NextProtos: []string{rpcnet.ALPNUser}}
 	cfg := rpcnet.ServerConfig{
-		Packet: packet, TLS: base, Clock: n.clock, Log: log,
+		Packet: packet, TLS: base, Log: log,
 		Hello: func() *wire.HelloOK { return &wire.HelloOK{Version: wire.Version} },
 		Serve: n.serve,
 	}
@@ -94,9 +88,6 @@ func (n *node) serve(st *rpcnet.Stream, _ *wire.ClientFrame) {
 		if err != nil {
 			return
 		}
-		if a := f.GetPushAck(); a != nil {
-			n.acks <- a
-		}
 		switch r := f.GetRequest(); r.GetMethod() {
 		case "":
 		case "flood":
@@ -115,33 +106,6 @@ func (n *node) serve(st *rpcnet.Stream, _ *wire.ClientFrame) {
 				&wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: r.GetSeq(), Payload: r.GetPayload()}}},
 			)
 		}
-	}
-}
-
-// beatClock is the real clock, except that heartbeats are due when beat is called.
-type beatClock struct {
-	env.OSClock
-	mu  sync.Mutex
-	due []func()
-}
-
-func (c *beatClock) AfterFunc(d time.Duration, f func()) env.Timer {
-	if d != heartbeat {
-		return c.OSClock.AfterFunc(d, f)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.due = append(c.due, f)
-	return c.OSClock.AfterFunc(time.Hour, func() {})
-}
-
-func (c *beatClock) beat() {
-	c.mu.Lock()
-	due := c.due
-	c.due = nil
-	c.mu.Unlock()
-	for _, f := range due {
-		f()
 	}
 }
 
@@ -420,38 +384,6 @@ func TestTextIsRefused(t *testing.T) {
 	rig.Must(t, c.Write(rig.Context(t), websocket.MessageText, []byte("hello")))
 	if _, _, err := c.Read(rig.Context(t)); websocket.CloseStatus(err) != websocket.StatusUnsupportedData {
 		t.Errorf("a text message gets %v", err)
-	}
-}
-
-// TestHeartbeat: a client is asked for a sign of life, keeps its stream while it gives
-// one, and loses it when it does not.
-func TestHeartbeat(t *testing.T) {
-	for name, dial := range transports {
-		t.Run(name, func(t *testing.T) {
-			n := startNode(t, nil)
-			s, err := dial(t, n.addr)
-			rig.Must(t, err)
-			s.send(openFrame())
-			s.send(requestFrame("echo", nil)) // its answer says that the stream is served
-			_, err = s.recv()
-			rig.Must(t, err)
-			for range 2 * 3 {
-				n.clock.beat()
-				f, err := s.recv()
-				rig.Must(t, err)
-				if f.GetAckWanted() == nil {
-					t.Fatalf("the heartbeat is %v", f)
-				}
-				s.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{}}})
-				<-n.acks
-			}
-			for range 4 {
-				n.clock.beat()
-			}
-			for err == nil {
-				_, err = s.recv()
-			}
-		})
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/coder/websocket"
 	"github.com/quic-go/quic-go"
@@ -21,10 +22,8 @@ import (
 const (
 	// SubprotocolMux is the WebSocket subprotocol that a client must offer.
 	SubprotocolMux = channels.Subprotocol
-	// silenceMax is the period in which a client must send something. Each stream's heartbeat makes it do so.
-	silenceMax = 4 * heartbeat
-	// partBytesMax bounds the messages that a node sends.
-	partBytesMax = 16 << 10
+	// silenceMax is the period in which a client must send something. A heartbeat every four seconds makes it do so.
+	silenceMax = 12 * time.Second
 	// bufferBytes is the buffer size of each direction. Larger messages bypass
 	// the buffers.
 	bufferBytes = 512
@@ -65,7 +64,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	s.input.setState(isWebSocket)
 	s.startBufferedWrites()
 	cfg := channels.Config{
-		Clock: env.OSClock{}, Workers: &g.workers, Remote: remoteAddr(r.RemoteAddr),
+		Clock: env.OSClock{}, Workers: &g.workers, Remote: remoteAddr(r.RemoteAddr), IsWebSocket: true,
 		ChannelsMax: channels.PerWebSocketMax, SilenceMax: silenceMax, HasLeader: g.cfg.HasLeader, Holding: s.holding,
 	}
 	if r.TLS != nil {
@@ -74,7 +73,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	cfg.TLS.NegotiatedProtocol = "websocket"
 	conn := channels.Server(&wsStream{Closer: h.conn, ws: ws, socket: s, out: h.out}, cfg)
 	g.workers.Go(func() {
-		g.server.ServeConn(conn, s.holding, heartbeat)
+		g.server.ServeConn(conn, s.holding)
 		_ = ws.CloseNow()
 	})
 }
@@ -181,21 +180,15 @@ func (s *wsStream) awaitMessageData() error {
 	}
 }
 
-// Write sends a small frame as one message, and a large frame in parts. A
-// browser delivers a message only when it is complete, which takes seconds on a
-// slow network.
-func (s *wsStream) Write(b []byte) (sent int, err error) {
+// Write sends b as one message.
+func (s *wsStream) Write(b []byte) (int, error) {
 	if len(b) <= messageBufferBytes-frameHeaderBytes {
 		return s.out.writeSmall(b)
 	}
-	for sent < len(b) {
-		part := b[sent:min(len(b), sent+partBytesMax)]
-		if err := s.ws.Write(context.Background(), websocket.MessageBinary, part); err != nil {
-			return sent, err
-		}
-		sent += len(part)
+	if err := s.ws.Write(context.Background(), websocket.MessageBinary, b); err != nil {
+		return 0, err
 	}
-	return sent, nil
+	return len(b), nil
 }
 
 // TryWriteAll writes a small message without blocking, or returns

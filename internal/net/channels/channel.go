@@ -127,7 +127,7 @@ func (c *channel) SetReadDeadline(t time.Time) error {
 func (c *channel) Write(b []byte) (sent int, err error) {
 	var record []byte
 	for sent < len(b) {
-		n, err := c.awaitCredit(min(len(b)-sent, RecordDataMax))
+		n, err := c.awaitCredit(c.nextRecordBytes(sent, len(b)))
 		if err != nil {
 			return sent, err
 		}
@@ -141,6 +141,17 @@ func (c *channel) Write(b []byte) (sent int, err error) {
 		sent += n
 	}
 	return len(b), nil
+}
+
+// nextRecordBytes returns how much of a Write goes into its next record.
+func (c *channel) nextRecordBytes(sent, total int) int {
+	switch {
+	case !c.of.cfg.IsWebSocket:
+		return min(total-sent, RecordDataMax)
+	case sent == 0 && total > partBytes:
+		return firstPartBytes
+	}
+	return min(total-sent, partBytes)
 }
 
 // awaitCredit takes 1 to want bytes of credit. It returns 0 if the other end has ended the channel.

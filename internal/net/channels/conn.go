@@ -28,6 +28,9 @@ type Config struct {
 	ChannelsMax int
 	// SilenceMax is the period in which the other end must send something.
 	SilenceMax time.Duration
+	// IsWebSocket is set between a client and a node. Records are then small, and the node sends three heartbeats in
+	// each SilenceMax.
+	IsWebSocket bool
 
 	// PingEvery is the interval between a client's pings.
 	PingEvery time.Duration

@@ -52,6 +52,7 @@ func DialWebSocket(ctx context.Context, network env.Network, url string, conf *t
 		return nil, dialError(ctx, url, errors.New("the server does not speak "+Subprotocol))
 	}
 	cfg.Remote = socket.RemoteAddr()
+	cfg.IsWebSocket = true
 	cfg.ChannelsMax = PerWebSocketMax
 	conn := Client(NewLine(websocket.NetConn(context.Background(), ws, websocket.MessageBinary), socket, cfg.Workers), cfg)
 	context.AfterFunc(conn.ctx, func() { _ = ws.CloseNow() })

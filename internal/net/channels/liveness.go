@@ -10,54 +10,70 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// leaderlessPingsMax is after how many consecutive responses without a leader a client opens no further channel. Its
-// next connection may reach another node behind the same address.
-const leaderlessPingsMax = 2
+// silenceChecks is how often in Config.SilenceMax an end looks whether a record has arrived.
+const silenceChecks = 3
 
 // liveness is what one end knows about the health of the other.
 type liveness struct {
-	records    atomic.Uint64 // received
-	leaderless atomic.Int64  // consecutive responses to pings that report no leader
+	records  atomic.Uint64 // received
+	isCutOff atomic.Bool   // see lacksLeader
 
 	mu       sync.Mutex
 	pingedAt time.Duration // valid while isPinged
 	isPinged bool          // a ping has no response yet
 	rtt      time.Duration // of the latest ping
+	// cutOffAt is from when a further response without a leader shows more than an election; 0 after any other response.
+	cutOffAt time.Duration
 }
 
-func (l *liveness) lacksLeader() bool { return l.leaderless.Load() >= leaderlessPingsMax }
+// lacksLeader reports whether the node has had no leader for a while. A client then opens no further channel: its next
+// connection may reach another node behind the same address.
+func (l *liveness) lacksLeader() bool { return l.isCutOff.Load() }
 
 func (c *Conn) watchLiveness() {
-	c.watchSilence(0)
+	c.watchSilence(0, 0)
 	if c.isClient {
 		c.cfg.Workers.Go(func() {
 			for c.Ping(); env.Sleep(c.ctx, c.cfg.Clock, c.cfg.PingEvery) == nil; {
-				c.Ping()
+				if !c.Ping() { // the response may be queued behind much data
+					c.out.post(RecordHeartbeat, 0, nil)
+				}
 			}
 		})
 	}
 }
 
-// watchSilence ends the connection after a period of SilenceMax in which the count of records stays the same.
-func (c *Conn) watchSilence(before uint64) {
-	c.cfg.Clock.AfterFunc(c.cfg.SilenceMax, func() {
-		if now := c.life.records.Load(); now != before && c.ctx.Err() == nil {
-			c.watchSilence(now)
-		} else {
-			c.cancel()
+// watchSilence sends a node's heartbeats, and ends the connection once the count of records has stayed the same for
+// SilenceMax. The last check has counted before, as have the missed checks before it.
+func (c *Conn) watchSilence(before uint64, missed int) {
+	c.cfg.Clock.AfterFunc(c.cfg.SilenceMax/silenceChecks, func() {
+		records := c.life.records.Load()
+		missed++
+		if records != before {
+			missed = 0
 		}
+		if missed == silenceChecks || c.ctx.Err() != nil {
+			c.cancel()
+			return
+		}
+		if c.cfg.IsWebSocket && !c.isClient {
+			c.out.post(RecordHeartbeat, 0, nil)
+		}
+		c.watchSilence(records, missed)
 	})
 }
 
-// Ping makes a client ask for a sign of life, unless it still waits for one. It does not block.
-func (c *Conn) Ping() {
+// Ping makes a client ask for a sign of life, and reports false if it still waits for one. It does not block.
+func (c *Conn) Ping() bool {
 	c.life.mu.Lock()
 	defer c.life.mu.Unlock()
-	if !c.life.isPinged {
-		c.life.isPinged = true
-		c.life.pingedAt = c.cfg.Clock.Now()
-		c.out.post(RecordPing, 0, nil)
+	if c.life.isPinged {
+		return false
 	}
+	c.life.isPinged = true
+	c.life.pingedAt = c.cfg.Clock.Now()
+	c.out.post(RecordPing, 0, nil)
+	return true
 }
 
 // handlePing responds to a client's ping, or records the node's response.
@@ -70,15 +86,18 @@ func (c *Conn) handlePing(payload []byte) {
 		c.out.post(RecordPing, 0, state)
 		return
 	}
-	if len(payload) == 1 && payload[0] == 0 {
-		c.life.leaderless.Add(1)
-	} else {
-		c.life.leaderless.Store(0)
+	l := &c.life
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := c.cfg.Clock.Now()
+	l.isPinged = false
+	l.rtt = now - l.pingedAt
+	if len(payload) != 1 || payload[0] != 0 {
+		l.cutOffAt = 0
+	} else if l.cutOffAt == 0 {
+		l.cutOffAt = now + c.cfg.PingEvery/2
 	}
-	c.life.mu.Lock()
-	defer c.life.mu.Unlock()
-	c.life.isPinged = false
-	c.life.rtt = c.cfg.Clock.Now() - c.life.pingedAt
+	l.isCutOff.Store(l.cutOffAt != 0 && now >= l.cutOffAt)
 }
 
 // ConnectionStats has the round trip of a client's latest ping, and counts records as packets.

@@ -24,12 +24,17 @@ const (
 	RecordCredit
 	// RecordPing asks for a sign of life. The node's response has one byte: 1 if it is in contact with a leader.
 	RecordPing
+	// RecordHeartbeat is a sign of life. A page answers the node's, because the timers of a hidden page are slow.
+	RecordHeartbeat
 )
 
 // The sizes and limits of the protocol.
 const (
 	RecordHeaderBytes = 1 + 4 // after the length
 	RecordDataMax     = 16<<10 - 4 - RecordHeaderBytes
+	// A receiver sees only whole records, and 16 KiB take two seconds at 64 kbit/s. So on a line that may be slow, a record
+	// has at most partBytes of data. The first of several is smaller still, and soon tells the receiver that more follows.
+	partBytes, firstPartBytes = 4000, 1000
 	// ClientCredit is a client's initial credit for a channel, and so bounds what the node buffers for it.
 	ClientCredit = 64 << 10
 	// NodeCredit is the node's initial credit. It bounds how long one channel delays the others on a slow network.

@@ -170,6 +170,7 @@ class Channel {
 globalThis.WebSocket = class {
   channels = new Map()
   pings = 0
+  heartbeats = 0
 
   constructor(url, protocol) {
     assert.equal(protocol, 'baton.mux.1')
@@ -189,6 +190,7 @@ globalThis.WebSocket = class {
     split(Buffer.from(message), record => {
       const id = record.readUInt32BE(1),
         payload = record.subarray(5)
+      if (record[0] === 4) return this.heartbeats++
       if (record[0] === 3)
         return (
           ++this.pings &&
@@ -204,6 +206,9 @@ globalThis.WebSocket = class {
 
   record(kind, id, payload) {
     this.onmessage?.({ data: Uint8Array.from([...uint32(5 + payload.length), kind, ...uint32(id), ...payload]).buffer })
+  }
+  beat() {
+    this.record(4, 0, [])
   }
   close() {
     Object.assign(this, { isOpen: false, isClosed: true })

@@ -35,8 +35,7 @@ const refusal = (seq, code, message) => ({ 4: { 1: seq, 3: 5, 4: codes[code], 5:
 const bye = (code, more) => ({ 11: { 1: codes[code], 2: code, ...more } })
 const push = (seq, payload = String(seq)) => ({ 5: { 1: seq, 2: 5, 3: payload } })
 const pivot = { 6: { 1: 77, 2: node('b'), 3: 'token' } },
-  frozen = { 8: {} },
-  heartbeat = { 30: {} }
+  frozen = { 8: {} }
 const ticketOf = (id, secret = Buffer.alloc(32)) => btoa(JSON.stringify({ id, secret: secret.toString('base64') }))
 const pick = (frame, ...fields) =>
   fields.map(field => (frame[field] instanceof Uint8Array ? String(frame[field]) : frame[field]))
@@ -490,17 +489,64 @@ test('a node that falls silent is left, and one with a slow handler is not', asy
   const began = clock
   ignore(session.call('m'))
   assert.notEqual((await accept(ATTACH)).host, a.host)
-  assert.ok(clock - began <= 2500)
+  assert.ok(clock - began <= 1300)
 })
 
-test('an idle page notices a dead connection within seconds, and sends nothing while heartbeats come', async () => {
+test('an idle page notices a dead connection within seconds, and only answers the heartbeats', async () => {
   const { session, a } = await joined()
-  for (let i = 0; i < 5; i++) await pass(4000).then(() => a.send(heartbeat))
-  assert.deepEqual([a.socket.pings, a.ack[30]], [0, 1])
+  for (let i = 0; i < 5; i++) await pass(4000).then(() => a.socket.beat())
+  const { bytes } = a
+  await pass(4000).then(() => a.socket.beat())
+  await pass(5)
+  assert.deepEqual([a.socket.pings, a.socket.heartbeats, a.ack[30], a.bytes], [0, 6, 1, bytes])
   net.silent = new Set('ab')
   const began = clock
   await until(() => session.state.is === 'away', 50)
   assert.ok(clock - began <= 8000)
+})
+
+/** Returns the channel of a page that has read twenty pushes at an interval. */
+async function reading(intervalMs, options) {
+  const { channel } = await following(connect({ nodes, ...options }).resume(ticketOf('s')))
+  for (let seq = 1; seq <= 20; seq++) await pass(intervalMs).then(() => channel.send(push(seq)))
+  return channel
+}
+
+test('a reader leaves a dead line soon after its data has stopped', async () => {
+  const a = await reading(100),
+    began = clock
+  net.silent.add(a.host)
+  assert.notEqual((await accept(ATTACH)).host, a.host)
+  assert.ok(clock - began <= 600)
+})
+
+test('steady pushes cost no pings, and their end only a few', async () => {
+  for (const intervalMs of [100, 700, 4000]) {
+    const { socket } = await reading(intervalMs)
+    assert.equal(socket.pings, 0)
+    for (let i = 0; i < 10; i++) await pass(4000).then(() => socket.beat())
+    assert.ok(socket.pings <= 3, `${socket.pings} pings`)
+  }
+})
+
+test('a node that stalls for a second gets one further connection, and keeps its page', async () => {
+  net.hello = { 3: node('a'), 4: [node('a')] }
+  const a = await reading(100, { nodes: 'http://alias:7400' })
+  net.silent = new Set(['a', 'alias'])
+  await pass(1000)
+  net.silent.clear()
+  a.send(push(21))
+  await pass(10_000)
+  assert.deepEqual([net.sockets.length, net.sockets[1].isClosed, net.open, net.waiting], [2, true, [a.socket], []])
+})
+
+test('a large frame may arrive slowly', async () => {
+  const { session, a } = await joined({ timeoutMs: Infinity })
+  ignore(session.call('m'))
+  net.silent.add(a.host)
+  a.socket.record(0, a.id, [0, 1, 0, 0])
+  for (let i = 0; i < 10; i++) await pass(3000).then(() => a.socket.record(0, a.id, Buffer.alloc(4000)))
+  assert.equal(net.sockets.length, 1)
 })
 
 test('neither a sleep of the page nor a slow upload counts as a silent node', async () => {
@@ -563,7 +609,7 @@ const listOf = names => ({ 3: node('a'), 4: [...names].map(node) })
 /** Lets time pass on a channel whose node is well. */
 async function idle(channel, seconds) {
   for (let i = 0; i < seconds; i++) {
-    channel.send(heartbeat)
+    channel.socket.beat()
     await pass(1000)
   }
 }
@@ -778,7 +824,7 @@ test('only pushes that the application has read are acknowledged', async () => {
     a = await accept(ATTACH)
   a.send(attached('a', 5), ...Array.from({ length: 200 }, (_, i) => push(i + 1)))
   await first
-  a.send(heartbeat)
+  a.socket.beat()
   await until(() => a.ack?.[1] === 1)
   for (let i = 0; i < 100; i++) await pushes.next()
   await until(() => a.ack[1] === 65)

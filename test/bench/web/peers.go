@@ -145,6 +145,8 @@ func takePage(b []byte) (replied bool, answer []byte) {
 	}
 	if answer != nil {
 		answer = wschannel.Encode(answer)
+	} else if bytes.HasPrefix(b, wschannel.Heartbeat()) {
+		answer = wschannel.Heartbeat()
 	}
 	return replied, answer
 }

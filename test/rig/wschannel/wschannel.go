@@ -17,6 +17,8 @@ const (
 	kindData = iota
 	kindEnd
 	kindCredit
+	_
+	kindHeartbeat
 )
 
 const (
@@ -39,6 +41,9 @@ func Encode(data []byte) []byte { return encodeRecord(kindData, data) }
 func EncodeFirst(data []byte) []byte {
 	return slices.Concat(Encode(data), encodeRecord(kindCredit, binary.BigEndian.AppendUint32(nil, math.MaxUint32)))
 }
+
+// Heartbeat returns the record that a node sends every four seconds, and that a client sends back.
+func Heartbeat() []byte { return []byte{0, 0, 0, headerBytes, kindHeartbeat, 0, 0, 0, 0} }
 
 // Decode returns the data in a sequence of whole records.
 func Decode(records []byte) (data []byte) {
@@ -112,6 +117,8 @@ func (s *Stream) receiveRecord() error {
 		s.unread.Write(b[headerBytes:])
 	case kindCredit:
 		s.credit += int(binary.BigEndian.Uint32(b[headerBytes:]))
+	case kindHeartbeat:
+		_, _ = s.ws.Write(Heartbeat()) // the next read reports a broken WebSocket
 	case kindEnd:
 		s.hasEnded = true
 		_, _ = s.ws.Write(encodeRecord(kindEnd, nil)) // the node may have closed the WebSocket, too

@@ -347,7 +347,11 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
         if (channel !== this.#serving) channel.close()
         resolve(last)
       }
-      const cancel = after(timeoutMs, settle)
+      const expire = () => {
+        if (socket.isTransferring) cancel = after(timeoutMs, expire)
+        else settle()
+      }
+      let cancel = after(timeoutMs, expire)
       this.#trying = { channel, settle }
     })
   }

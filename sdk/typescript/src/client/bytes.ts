@@ -71,6 +71,11 @@ export class Splitter {
   #length = 0
   #needed = 4
 
+  /** Whether a unit has begun to arrive, and is not complete. */
+  get isPartial(): boolean {
+    return this.#length > 0
+  }
+
   /**
    * Appends received bytes, and returns the length-prefixed units that are now complete, without their prefixes. An
    * incomplete rest is kept for the next call.

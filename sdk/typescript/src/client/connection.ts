@@ -19,6 +19,11 @@ const patienceMsMin = 1000,
  */
 const listAgeMs = 60_000,
   loneListAgeMs = 10_000
+/**
+ * Each of the last three WebSockets that were given up as silent doubles the wait for the answer to a ping, for this
+ * long. So a line that is slower than the client assumes does not make it reconnect for ever.
+ */
+const slownessMs = 60_000
 
 export interface ConnectionUser {
   /** Called each time that the client has dialed all nodes, and none has accepted a connection. */
@@ -39,6 +44,10 @@ export class Connection {
   /** The URL of a node that has just failed or seemed unhealthy, if any. It is dialed after all others. */
   #last: string | undefined
   #socket: Socket | undefined
+  /** The address under which the list of nodes has the node of `#socket`. */
+  #alias: string | undefined
+  #isLeaving = false
+  #silentLossTimes: number[] = []
   #dialing: Promise<void> | undefined
   #stopRace = (): void => {}
   #cancelHello: (() => void) | undefined
@@ -82,6 +91,7 @@ export class Connection {
    */
   leave(socket: Socket): void {
     if (socket !== this.#socket) return
+    this.#isLeaving = true
     this.#demote(socket.url)
     void this.#startDial()
   }
@@ -95,8 +105,23 @@ export class Connection {
     if (socket !== this.#socket || this.#dialing || since < this.#patienceMs) return
     this.#patienceMs = since > 2 * patienceMsMax ? patienceMsMin : Math.min(2 * this.#patienceMs, patienceMsMax)
     this.#doubtedAt = now()
-    this.#demote((this.#last = socket.url))
-    void this.#startDial()
+    this.#last = socket.url
+    this.leave(socket)
+  }
+
+  get #needsSocket(): boolean {
+    return this.#users.size > 0 && (!this.#socket || this.#socket.isSilent || this.#isLeaving)
+  }
+
+  /** Dials a second WebSocket beside a silent one, and stops that if the silent one answers first. */
+  #onSilenceChanged(socket: Socket): void {
+    if (socket.isSilent) {
+      this.#demote(socket.url)
+      void this.#startDial()
+    } else if (!this.#needsSocket) {
+      this.#stopRace()
+      this.#pause.wake()
+    }
   }
 
   // Reconnects when the browser comes online. The device may have changed networks, which leaves the old WebSocket
@@ -125,15 +150,11 @@ export class Connection {
    */
   async #dial(): Promise<void> {
     const WebSocketClass = globalThis.WebSocket ?? (await importWebSocket())
-    for (let round = 0; this.#users.size > 0; round++) {
-      const urls = [...this.#given, ...this.#learned].sort(
-        (a, b) => Number(a === this.#last) - Number(b === this.#last),
-      )
-      if (
-        (await this.#race(WebSocketClass, [...urls], (this.#responseMs ?? firstDialMs) * 2 ** (round % 3))) ||
-        this.#users.size === 0
-      )
-        return
+    for (let round = 0; this.#needsSocket; round++) {
+      const learned = this.#learned.filter(url => !this.#socket || url === this.#socket.url || url !== this.#alias)
+      const urls = [...this.#given, ...learned].sort((a, b) => Number(a === this.#last) - Number(b === this.#last))
+      const timeoutMs = (this.#responseMs ?? firstDialMs) * 2 ** (round % 3)
+      if ((await this.#race(WebSocketClass, [...urls], timeoutMs)) || !this.#needsSocket) return
       const error = new BatonError(
         'unavailable',
         `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in --web-origin?`,
@@ -181,10 +202,16 @@ export class Connection {
         stopHeadStart = after(headStartMs, next)
         ws.onclose = ws.onerror = fail
         ws.onopen = () => {
+          const tookMs = now() - began
+          const win = () => {
+            attempts.delete(ws)
+            finish(true)
+            this.#adopt(url, ws, tookMs)
+          }
           attempts.get(ws)!()
-          attempts.delete(ws)
-          finish(true)
-          this.#adopt(url, ws, now() - began)
+          // A slow dial shows a slow line, on which the silent WebSocket may be only late. It gets as long again.
+          if (this.#socket?.isSilent && tookMs > headStartMs) attempts.set(ws, after(tookMs, win))
+          else win()
         }
       }
       this.#stopRace = finish
@@ -194,10 +221,16 @@ export class Connection {
 
   #adopt(url: string, ws: WebSocket, tookMs: number): void {
     const former = this.#socket
-    this.#last = undefined
-    const socket = (this.#socket = new Socket(url, ws, (this.#responseMs = Math.max(responseMsMin, 1.5 * tookMs)), {
+    this.#last = this.#alias = undefined
+    this.#isLeaving = false
+    this.#responseMs = Math.max(responseMsMin, 1.5 * tookMs)
+    // A dial takes at least two round trips.
+    const socket = (this.#socket = new Socket(url, ws, tookMs / 2, {
       cutOff: socket => this.doubt(socket),
+      silenceChanged: socket => this.#onSilenceChanged(socket),
+      slowness: () => 2 ** this.#silentLossTimes.filter(time => now() - time < slownessMs).length,
       closed: socket => {
+        if (socket.isSilent) this.#silentLossTimes = [...this.#silentLossTimes.slice(-2), now()]
         if (socket !== this.#socket) return
         this.#socket = undefined
         this.#cancelHello?.()
@@ -242,9 +275,9 @@ export class Connection {
       isSecure = protocol === 'https:',
       ip = /^[\d.]+$|:/
     if (pathname !== '/' || Number(port || (isSecure ? 443 : 80)) !== self.port) return
-    const listed = nodes
-      .filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname)))
-      .map(({ host, port }) => `${protocol}//${host.includes(':') ? `[${host}]` : host}:${port}`)
+    const urlOf = ({ host, port }: typeof self) => `${protocol}//${host.includes(':') ? `[${host}]` : host}:${port}`
+    this.#alias = urlOf(self)
+    const listed = nodes.filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname))).map(urlOf)
     // Keep the known addresses if only one node is listed, as after a restore: the other nodes may soon rejoin.
     this.#direct = nodes.length > 1 ? listed : [...new Set([...listed, ...this.#direct])]
     this.#learned = shuffle(this.#direct.filter(url => !this.#given.includes(url)))

@@ -1,25 +1,26 @@
 // Multiplexes channels, each a stream of frames, over one WebSocket. docs/reference/protocol.md describes the format.
 import { join, noBytes, readUint32, Splitter, uint32 } from './bytes.js'
 import { type ClientKind, decodeFrame, encodeFrame, type Fields, type Frame } from './frames.js'
+import { Liveness, patienceMsMin } from './liveness.js'
 import { after, now } from './time.js'
 
 const data = 0,
   end = 1,
   credit = 2,
-  ping = 3 // the kinds of records, the units into which a WebSocket message is divided
-const recordDataMax = 16_000
+  ping = 3,
+  heartbeat = 4 // the kinds of records, the units into which a WebSocket message is divided
+const recordDataMax = 4000
 const sendWindow = 64 << 10,
   receiveWindow = 256 << 10
 
-const checkEveryMs = 250
-// How long a node may be silent before the client pings it: while a response is expected, and otherwise. A node sends a
-// heartbeat on each channel every four seconds.
-const waitingSilenceMs = 1000,
-  idleSilenceMs = 4500
-// The assumed upload rate of a slow network. A ping queues behind earlier data, so its timeout is extended by the
-// estimated upload time, at most by uploadMsMax.
-const slowBytesPerMs = 32,
-  uploadMsMax = 4000
+/** A ping follows each record of this size. The answers show that an upload makes progress. */
+const largeRecordBytes = 2000
+/** While the client receives, it sends something this often: a heartbeat may be queued behind much data. */
+const signOfLifeMs = 4000
+/** How much longer a silent WebSocket stays open if no other one opens. */
+const giveUpMs = 2500
+/** How long a node may lack a Raft leader because of an election. */
+const electionMs = 1000
 
 export interface ChannelUser {
   frame(channel: Channel, frame: Frame): void
@@ -37,6 +38,7 @@ export class Channel {
   readonly #unsent: Uint8Array[] = []
   #credit = sendWindow
   #received = 0
+  #hasNewFrames = false
 
   constructor(
     readonly socket: Socket,
@@ -46,6 +48,16 @@ export class Channel {
 
   get isOpen(): boolean {
     return this.socket.channels.has(this.id)
+  }
+
+  get isDownloading(): boolean {
+    return this.#frames.isPartial
+  }
+
+  /** Makes the user acknowledge what it has, if anything has arrived since the last call. */
+  acknowledge(): void {
+    if (this.#hasNewFrames) this.user.frame(this, { kind: 'ackWanted' })
+    this.#hasNewFrames = false
   }
 
   send<Kind extends ClientKind>(kind: Kind, fields: Fields<Kind>): void {
@@ -67,6 +79,7 @@ export class Channel {
       this.close()
       this.user.lost(this)
     } else if (kind === data) {
+      this.#hasNewFrames = true
       if ((this.#received += payload.length) >= receiveWindow / 4) {
         this.socket.write(credit, this.id, uint32(this.#received))
         this.#received = 0
@@ -82,6 +95,7 @@ export class Channel {
       if (part.length < next.length) this.#unsent.unshift(next.subarray(part.length))
       this.#credit -= part.length
       this.socket.write(data, this.id, part)
+      if (part.length >= largeRecordBytes) this.socket.ping(part.length)
     }
   }
 }
@@ -91,27 +105,33 @@ export interface SocketOwner {
   closed(socket: Socket): void
   /** Called when the node responds to pings, but has lost contact with its cluster. */
   cutOff(socket: Socket): void
+  /** Called when `isSilent` has changed. */
+  silenceChanged(socket: Socket): void
+  /** Returns the factor by which the socket lengthens its wait for the answer to a ping. */
+  slowness(): number
 }
 
-/** An open WebSocket. It closes itself when the node falls silent. */
+/** An open WebSocket. It closes itself when the node stays silent. */
 export class Socket {
   readonly channels = new Map<number, Channel>()
   readonly #records = new Splitter()
   #lastId = 0
   #batch: ArrayLike<number>[] = []
-  #heardAt = now()
-  #uploadedAt = 0
-  #ping: { at: number; checks: number } | undefined
-  #pongsWithoutLeader = 0
+  readonly #life: Liveness
+  #sentAt = now()
+  /** When the client pinged the node because nothing arrived, and when that ping timed out. Any message resets both. */
+  #probedAt: number | undefined
+  #silentAt: number | undefined
+  #leaderlessAt: number | undefined
   #stopChecks: (() => void) | undefined
 
-  /** `responseMs` is how long the node may take to respond to a ping. */
   constructor(
     readonly url: string,
     private readonly ws: WebSocket,
-    private readonly responseMs: number,
+    roundTripMs: number,
     private readonly owner: SocketOwner,
   ) {
+    this.#life = new Liveness(roundTripMs)
     ws.binaryType = 'arraybuffer'
     ws.onmessage = message => this.#receive(new Uint8Array(message.data))
     ws.onclose = ws.onerror = () => this.close()
@@ -120,6 +140,20 @@ export class Socket {
 
   get isOpen(): boolean {
     return this.#stopChecks !== undefined
+  }
+
+  /** Whether a ping has timed out, and nothing has arrived since. */
+  get isSilent(): boolean {
+    return this.#silentAt !== undefined
+  }
+
+  /** Whether a large frame is on its way, behind which other frames may have to wait. */
+  get isTransferring(): boolean {
+    return this.#isDownloading || this.#life.uploadBytes > 0
+  }
+
+  get #isDownloading(): boolean {
+    return [...this.channels.values()].some(channel => channel.isDownloading)
   }
 
   /**
@@ -138,8 +172,15 @@ export class Socket {
    * A microtask sends all queued records as one WebSocket message.
    */
   write(kind: number, id: number, payload: ArrayLike<number> = noBytes): void {
+    this.#sentAt = now()
     if (this.#batch.length === 0) queueMicrotask(() => this.#flush())
     this.#batch.push([...uint32(5 + payload.length), kind, ...uint32(id)], payload)
+  }
+
+  /** Sends a ping. `bytes` is the size of the large record before it, if there is one. */
+  ping(bytes = 0): void {
+    this.#life.notePing(bytes)
+    this.write(ping, 0)
   }
 
   close(): void {
@@ -154,38 +195,63 @@ export class Socket {
   }
 
   #flush(): void {
-    const message = join(this.#batch.splice(0)),
-      time = now()
-    this.#uploadedAt = Math.min(Math.max(this.#uploadedAt, time) + message.length / slowBytesPerMs, time + uploadMsMax)
+    const message = join(this.#batch.splice(0))
     if (this.isOpen) this.ws.send(message)
   }
 
   #receive(message: Uint8Array): void {
-    this.#heardAt = now()
-    this.#ping = undefined
-    for (const record of this.#records.add(message)) {
-      if (record[0] !== ping) this.channels.get(readUint32(record, 1))?.receive(record[0]!, record.subarray(5))
-      else if (record[5]) this.#pongsWithoutLeader = 0
-      else if (++this.#pongsWithoutLeader > 1) this.owner.cutOff(this) // one pong without a Raft leader may be just an election
+    const records = this.#records.add(message)
+    this.#life.noteMessage(records.some(record => record[0] === data))
+    this.#probedAt = undefined
+    if (this.isSilent) this.#setSilentAt(undefined)
+    for (const record of records) {
+      if (record[0] === ping) this.#onPong(record[5] === 1)
+      else if (record[0] === heartbeat) this.#onHeartbeat()
+      else this.channels.get(readUint32(record, 1))?.receive(record[0]!, record.subarray(5))
+    }
+    if (now() - this.#sentAt > signOfLifeMs) this.write(heartbeat, 0)
+  }
+
+  #onPong(hasLeader: boolean): void {
+    this.#life.notePong()
+    if (hasLeader) this.#leaderlessAt = undefined
+    else if (now() - (this.#leaderlessAt ??= now()) >= electionMs) this.owner.cutOff(this)
+  }
+
+  // Answers without a timer, because the timers of a hidden page are slow. While data flows, the answer is a ping, which
+  // keeps the measured round trip up to date.
+  #onHeartbeat(): void {
+    if (this.#life.isFlowing) this.ping()
+    else this.write(heartbeat, 0)
+    for (const channel of this.channels.values()) channel.acknowledge()
+  }
+
+  #setSilentAt(time: number | undefined): void {
+    this.#silentAt = time
+    this.owner.silenceChanged(this)
+  }
+
+  // Takes the next of three steps when it is due: pings the node, reports it as silent, closes the socket. Each step
+  // counts from the one before, because a suspended page may run a timer before it reads what has arrived.
+  #check(): void {
+    const waitMs = this.#nextStepAt() - now()
+    this.#stopChecks = after(waitMs > 0 ? Math.min(Math.ceil(waitMs), patienceMsMin) : patienceMsMin, () =>
+      this.#check(),
+    )
+    if (waitMs > 0) return
+    if (this.isSilent) this.close()
+    else if (this.#probedAt !== undefined) this.#setSilentAt(now())
+    else {
+      this.#probedAt = now()
+      this.ping()
     }
   }
 
-  // Pings a silent node, and closes the socket if the ping times out. This method runs on a timer, and never gives up
-  // on its first run after a ping: when a suspended page wakes up, the timer may fire before a reply that has already
-  // arrived is read.
-  #check(): void {
-    this.#stopChecks = after(checkEveryMs, () => this.#check())
-    const time = now(),
-      isWaiting = [...this.channels.values()].some(channel => channel.user.isWaiting())
-    if (this.#ping) {
-      const dueAt =
-        Math.max(this.#ping.at, Math.min(this.#uploadedAt, this.#ping.at + uploadMsMax)) +
-        this.responseMs * (isWaiting ? 1 : 3)
-      if (++this.#ping.checks > 1 && time >= dueAt) this.close()
-    } else if (time - this.#heardAt >= (isWaiting ? waitingSilenceMs : idleSilenceMs)) {
-      this.#ping = { at: time, checks: 0 }
-      this.write(ping, 0)
-    }
+  #nextStepAt(): number {
+    if (this.#probedAt === undefined)
+      return this.#life.pingAt([...this.channels.values()].some(channel => channel.user.isWaiting()))
+    const pongMs = this.#life.pongMs(this.#isDownloading) * this.owner.slowness()
+    return pongMs + (this.#silentAt === undefined ? this.#probedAt : this.#silentAt + giveUpMs)
   }
 }
 

@@ -5,7 +5,10 @@ import type { Fields, Frame } from './frames.js'
 import type { Login } from './login.js'
 import type { Channel } from './socket.js'
 import { inputBytesMax, inputEnd, StreamInput, type StreamMessage, StreamOutput } from './stream-pieces.js'
-import { waitAtMost } from './time.js'
+import { now, waitAtMost } from './time.js'
+
+/** For how long after a stream's last frame the client expects another. */
+const activeMs = 10_000
 
 /**
  * How long the client keeps trying to close a stream. After this time, the nodes themselves end the streams of a
@@ -62,6 +65,7 @@ export class StreamLink {
    */
   #farewell: { status?: number; text?: string } | undefined
   #isLeaving = false
+  #receivedAt = now()
   #resolveOpened!: () => void
   #rejectOpened!: (error: unknown) => void
   #resolveReleased!: () => void
@@ -87,9 +91,9 @@ export class StreamLink {
     globalThis.addEventListener?.('pagehide', this.#onPageHide)
   }
 
-  /** Whether the stream waits for the session's node to acknowledge a message or the close. */
+  /** Whether the stream waits for the session's node to acknowledge a message or the close, or to send more. */
   get isWaiting(): boolean {
-    return !this.input.isEmpty || this.#isLeaving
+    return !this.input.isEmpty || this.#isLeaving || now() - this.#receivedAt < activeMs
   }
 
   /**
@@ -134,6 +138,7 @@ export class StreamLink {
   }
 
   receive({ taken, first, pieces, end, released, ackWanted }: Frame<'streamOutput'>): void {
+    this.#receivedAt = now()
     this.input.acknowledge(taken)
     try {
       if (!this.end) this.#output.add(first, pieces)

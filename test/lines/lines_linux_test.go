@@ -1,0 +1,118 @@
+package lines
+
+import (
+	"bufio"
+	"context"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
+)
+
+// hangLimit bounds one client's work, which takes a minute on the slow line.
+const hangLimit = 150 * time.Second
+
+type condition struct {
+	name string
+	shape
+	hasBalancer bool
+	// fault, if set, strikes twice: while the client only reads, and while it calls and sends.
+	fault func(*line)
+	// staysConnected is set if the client must not reconnect.
+	staysConnected bool
+}
+
+var conditions = []condition{
+	{name: "64kbit", shape: shape{bitsPerSecond: 64_000}, staysConnected: true},
+	{name: "600ms", shape: shape{delay: 300 * time.Millisecond}, staysConnected: true},
+	{name: "loss", shape: shape{delay: 5 * time.Millisecond, loss: 0.1}},
+	{name: "address", fault: (*line).changeAddress},
+	{name: "balancer", hasBalancer: true, fault: (*line).loseNode},
+}
+
+// A client is a program that does the work of runGoClient, and prints the same lines.
+type client struct {
+	name, scheme string
+	command      []string
+}
+
+var clients = []client{
+	{"quic", "", os.Args[:1]},
+	{"url", "http://", os.Args[:1]},
+	{"page", "http://", []string{"node", "page.mjs"}},
+}
+
+func TestMain(m *testing.M) {
+	if nodes := os.Getenv("LINES_NODES"); nodes != "" {
+		runGoClient(strings.Split(nodes, ","), os.Getenv("LINES_PKI"))
+		return
+	}
+	m.Run()
+}
+
+// TestEachClientOnEachLine checks that no call, reply or message is lost or doubled, and that a line which is only slow
+// causes no reconnect.
+func TestEachClientOnEachLine(t *testing.T) {
+	if os.Getenv("BATON_LINES") == "" {
+		t.Skip("it needs a network namespace: run make test-lines")
+	}
+	ip(t, "link set lo up")
+	for i := range nodeCount {
+		ip(t, "address add 10.9.0.%d/32 dev lo", i+1)
+	}
+	cluster := testcluster.Start(t, testcluster.Options{Mux: newMux, Edit: func(i int, cfg *server.Config) {
+		cfg.UserAddr, cfg.Web, cfg.Profile = userAddr(i+1), &server.Web{}, "wan"
+	}})
+	var rows sync.WaitGroup // they mostly wait, so -parallel must not limit them
+	for i, condition := range conditions {
+		for k, client := range clients {
+			rows.Go(func() {
+				t.Run(condition.name+"/"+client.name, func(t *testing.T) { runRow(t, i*len(clients)+k, condition, client, cluster.PKI) })
+			})
+		}
+	}
+	rows.Wait()
+}
+
+func runRow(t *testing.T, number int, condition condition, client client, pki string) {
+	runtime.LockOSThread() // the thread ends with this goroutine, and its namespace with it
+	line := enterLine(t, number, condition)
+	nodes := []string{client.scheme + userAddr(1), client.scheme + userAddr(2), client.scheme + userAddr(3)}
+	if condition.hasBalancer {
+		nodes = []string{client.scheme + userAddr(balancerHost)}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, client.command[0], client.command[1:]...)
+	cmd.Env = []string{"LINES_NODES=" + strings.Join(nodes, ","), "LINES_PKI=" + pki}
+	out, err := cmd.StdoutPipe()
+	rig.Must(t, err)
+	cmd.Stderr = cmd.Stdout
+	rig.Must(t, cmd.Start())
+	began := time.Now()
+	var said []string
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		t.Logf("%5.1f s: %s", time.Since(began).Seconds(), lines.Text())
+		said = append(said, lines.Text())
+		if lines.Text() == "halfway" && condition.fault != nil {
+			condition.fault(line)
+		}
+	}
+	rig.Must(t, cmd.Wait())
+	if condition.staysConnected && slices.Contains(said, "reconnected") {
+		t.Error("the client has reconnected")
+	}
+	for _, want := range []string{"offline true", "reconnected", "offline false"} {
+		if condition.hasBalancer && !slices.Contains(said, want) {
+			t.Errorf("the client has not said %q", want)
+		}
+	}
+}
