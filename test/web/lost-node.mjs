@@ -54,7 +54,7 @@ async function startNodes(checkout) {
 
 /** Starts an app whose stream sends ten tokens a second, and opens a session of it. */
 async function startApp(checkout, baton) {
-  const { defineSession, serve } = await import(`${checkout}/sdk/typescript/dist/index.js`)
+  const { defineSession, serve, task } = await import(`${checkout}/sdk/typescript/dist/index.js`)
   const { backEnd } = await import(`${checkout}/sdk/typescript/dist/backend.js`)
   const chat = defineSession({
     ttlSeconds: 3600,
@@ -62,12 +62,12 @@ async function startApp(checkout, baton) {
     calls: { add: tx => ++tx.state.calls },
     streams: { tokens: { open: (tx, s) => void tx.startTask('write', null, { key: s.id }) } },
     tasks: {
-      async write(task) {
-        for (;;) {
-          await sleep(100, null, { signal: task.signal })
-          await task.stream('tokens', task.key).send('token')
+      write: task(async t => {
+        for (let sent = t.resume ?? 0; ;) {
+          await sleep(100)
+          await t.stream(t.key).send('token', ++sent)
         }
-      },
+      }),
     },
   })
   const access = async role => ({

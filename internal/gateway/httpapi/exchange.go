@@ -42,6 +42,8 @@ type exchange struct {
 	uptime context.Context
 	// streaming is set once the header of an event stream has been sent.
 	streaming bool
+
+	stepWritten int // bytes of the response since the last multiple of stepBytes
 }
 
 // serve runs the request. If it returns an error, writeError must follow.
@@ -348,23 +350,27 @@ var (
 
 // write sends the response.
 func (x *exchange) write(status int, contentType []string, body []byte) {
+	x.extendWriteDeadline()
 	h := x.w.Header()
 	if contentType != nil {
 		h["Content-Type"], h["Content-Length"] = contentType, []string{strconv.Itoa(len(body))}
 	}
 	x.w.WriteHeader(status)
-	_ = x.send(body) // it fails only if the client is gone
+	_, _ = x.Write(body) // it fails only if the client is gone
 }
 
-// send writes b to the response, with a new deadline for each step.
-func (x *exchange) send(b []byte) error {
-	for {
-		x.extendWriteDeadline()
-		n, err := x.w.Write(b[:min(len(b), stepBytes)])
-		if b = b[n:]; err != nil || len(b) == 0 {
-			return err
+// Write writes to the body of the response, and extends the deadline after each stepBytes.
+func (x *exchange) Write(b []byte) (sent int, err error) {
+	for sent < len(b) && err == nil {
+		var n int
+		n, err = x.w.Write(b[sent:min(len(b), sent+stepBytes-x.stepWritten)])
+		sent += n
+		if x.stepWritten += n; x.stepWritten == stepBytes {
+			x.stepWritten = 0
+			x.extendWriteDeadline()
 		}
 	}
+	return sent, err
 }
 
 func (x *exchange) extendWriteDeadline() {

@@ -34,7 +34,7 @@ type pushStream struct {
 // servePushes serves the session's pushes as server-sent events. It returns nil if the client left.
 func (x *exchange) servePushes() error {
 	streams := x.api.streams
-	p := &pushStream{stream: stream{session: x.session, who: &x.who, wake: make(chan struct{}, 1)}, x: x, events: eventWriter{w: x.w}}
+	p := &pushStream{stream: stream{session: x.session, who: &x.who, wake: make(chan struct{}, 1)}, x: x, events: eventWriter{w: x}}
 	if err := x.caller.Reserve(&streams.budget, admission.Usage{Count: 1}); err != nil {
 		return err
 	}
