@@ -86,7 +86,7 @@ func (db *DB) pebbleOptions() *pebble.Options {
 		// Each batch is flushed at once. Those above half a memtable are not copied into one.
 		MemTableSize:          uint64(min(max(db.dir.cfg.ChangedBytes, 64<<10), 1<<20)),
 		L0StopWritesThreshold: 1000,                                            // see awaitCompactions
-		MaxManifestFileSize:   1 << 20,                                         // each checkpoint copies it
+		MaxManifestFileSize:   32 << 10,                                        // each checkpoint copies it, record by record
 		MaxOpenFiles:          max(db.dir.cfg.CacheBytes/cacheBytesPerFile, 1), // pebble raises it to 74
 		EventListener: &pebble.EventListener{
 			BackgroundError:      db.checkBackgroundWork,
