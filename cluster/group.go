@@ -82,6 +82,9 @@ func (c *Cluster) Contact() contact.Status { return c.group.Contact().Status() }
 // Lags reports whether this node leads, and finds the replica of the node with the given id behind.
 func (c *Cluster) Lags(id string) bool { return c.group.Contact().Lags(id) }
 
+// FindsLate reports whether the follower with the given id responds late to this node, while a majority is prompt.
+func (c *Cluster) FindsLate(id string) bool { return c.group.Contact().FindsLate(id) }
+
 // UntilCutOff returns a context that ends when this node is cut off: when its link with the leader has failed in either
 // direction, while the rest of the cell works. If the node is cut off now, the context has already ended.
 func (c *Cluster) UntilCutOff() context.Context { return c.group.Contact().UntilCutOff() }

@@ -138,6 +138,9 @@ func (p *promises) writeBounds(bound time.Duration, over uint64) error {
 
 // GrantRenewal returns this voter's response to a worker's request to renew its lease.
 func (c *Cluster) GrantRenewal(worker string, r lease.Renewal) lease.Grant {
+	if c.FindsLate(worker) { // renewals that trickle in would put off the fence of a worker that has long given up
+		return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: wire.Code_UNAVAILABLE, Leads: c.hasQuorum()}
+	}
 	p := &c.promises
 	p.mu.Lock()
 	now := env.BootTime(c.cfg.Clock)

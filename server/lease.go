@@ -115,6 +115,9 @@ func (f fencing) CheckPort(ctx context.Context, w *wire.WorkerRow) director.Port
 	if w.GetId() == f.self {
 		return director.PortInconclusive
 	}
+	if f.cluster.FindsLate(w.GetId()) {
+		return director.PortLate
+	}
 	c, err := f.network.Dial(ctx, w.GetEndpoint().MgmtAddr())
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return director.PortRefuses

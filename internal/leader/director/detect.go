@@ -49,6 +49,8 @@ const (
 	PortRefuses
 	// PortGivenUp means that the process runs, and has ended the incarnation itself. That is no crash.
 	PortGivenUp
+	// PortLate means that the port has responded late for seconds, while those of a majority are prompt.
+	PortLate
 )
 
 // claim is a restarted worker's report that its former incarnation has ended.
@@ -380,6 +382,8 @@ func (r *run) proposeFence(sus *suspect, config uint64, now time.Duration) {
 		why += ", its port refuses connections: " + reasonProcessEnded
 	case sus.port == PortGivenUp:
 		why += ": it has given up its sessions, because it takes no part in the log"
+	case sus.port == PortLate:
+		why += ": its link is slow, or loses packets"
 	}
 	if !sus.logged { // log only the first attempt
 		level := slog.LevelWarn

@@ -16,13 +16,15 @@
 //  3. A voter that finds the leader late has it replaced, if it forms a majority with prompter voters that consent. The
 //     leader has no part in that. If there is no such majority, no other leader would do better, and the leader stays.
 //  4. A follower that finds most voters late, while the leader has a prompt majority, is late itself. It is cut off
-//     until the leader has responded promptly for some time.
+//     until the leader has responded promptly for some time. The voters see the same from their side, and deny its
+//     renewals, of which it may have seconds' worth on their way.
 //
 // All waits count rounds and not time, so a process that was paused does not blame the network. The findings are hints:
 // a wrong one costs a fence or an election, which are safe at any time.
 package contact
 
 import (
+	"maps"
 	"slices"
 	"time"
 )
@@ -166,6 +168,7 @@ type Tracker struct {
 	pings     map[string]received[Ping]
 	pongs     map[string]received[Pong]
 	links     map[string]link
+	doubts    map[string]received[Ping] // each server's latest ping with Doubts
 
 	leader       string // the latest leader that Raft has known
 	leaderTerm   uint64
@@ -174,6 +177,7 @@ type Tracker struct {
 	quorumRound, promptRound int
 	awaitsEntries            bool // the leader has further entries, and none arrived in the last round
 	onProbation              bool // this server is cut off by rule 4
+	wasCutOff                bool // by any rule, in the last round
 
 	logGrows    bool // several entries arrived in the last round
 	compared    bool // the result of comparesLinks at the last ping
@@ -196,12 +200,16 @@ func NewTracker(self string, round time.Duration) *Tracker {
 	return &Tracker{
 		self: self, roundTime: round, promptRound: -historyRounds,
 		pings: map[string]received[Ping]{}, pongs: map[string]received[Pong]{}, links: map[string]link{},
+		doubts: map[string]received[Ping]{},
 	}
 }
 
 // ReceivePing records another server's ping, and returns the response. The caller adds Busy and DiskWait.
 func (t *Tracker) ReceivePing(p Ping) Pong {
 	t.pings[p.From] = received[Ping]{p, t.round}
+	if p.Doubts {
+		t.doubts[p.From] = t.pings[p.From]
+	}
 	pong := Pong{
 		Leads: t.facts.Leader == t.self, LeadsPromptly: p.Doubts && t.leadsPromptly(), Padding: p.Padding,
 		Commit: t.facts.Commit, Uncommitted: t.facts.LastIndex - min(t.facts.Commit, t.facts.LastIndex),
@@ -215,7 +223,7 @@ func (t *Tracker) ReceivePing(p Ping) Pong {
 // ReceivePong records a voter's response to a ping from NextPing, and how long the response took.
 func (t *Tracker) ReceivePong(from string, ping Ping, p Pong, took time.Duration) {
 	t.pongs[from] = received[Pong]{p, t.round}
-	t.links[from] = t.links[from].withResponse(t.round-ping.round, t.isPrompt(p, took))
+	t.rateResponse(from, t.round-ping.round, p, took)
 }
 
 // Callers returns the ids of the servers whose pings have arrived lately.
@@ -255,6 +263,7 @@ func (t *Tracker) advanceRound() {
 	t.round++
 	dropOld(t.pings, t.round-recentRounds)
 	dropOld(t.pongs, t.round-recentRounds)
+	dropOld(t.doubts, t.round-historyRounds) // the pings of a late server have long gaps
 	for id, l := range t.links {
 		t.links[id] = l.aged()
 		if l.sent == 0 {
@@ -288,6 +297,7 @@ func (t *Tracker) NextPing() (ping Ping, to []string) {
 	to = []string{t.facts.Leader}
 	if t.quorumTerm() == 0 || t.lostRounds > 0 || t.comparesLinks() {
 		to = append(to, t.facts.Voters...)
+		to = slices.AppendSeq(to, maps.Keys(t.doubts))
 	}
 	slices.Sort(to)
 	to = slices.DeleteFunc(slices.Compact(to), func(id string) bool { return id == "" || id == t.self })
@@ -305,6 +315,7 @@ func (t *Tracker) judgeLeader() Status {
 	t.starvedRounds = 0
 	t.awaitsEntries = false
 	t.onProbation = false
+	t.wasCutOff = false
 	t.strikes = 0
 	if t.quorumTerm() != 0 {
 		t.lastQuorumTerm = t.facts.Term

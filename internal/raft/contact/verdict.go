@@ -33,12 +33,13 @@ const (
 // padding makes a message larger than a jumbo frame.
 var padding = strings.Repeat("-", 9000)
 
-// isPrompt reports whether a response that took the given time was prompt: within half a round, plus what the load of
+// rateResponse records whether a response was prompt: whether it took at most half a round, plus what the load of
 // the two servers explains. A request would also have waited for the responder's disk. That counts as far as the disk
 // is much slower than this server's, and twice, because a pending write is half done on average.
-func (t *Tracker) isPrompt(p Pong, took time.Duration) bool {
+func (t *Tracker) rateResponse(from string, age int, p Pong, took time.Duration) {
 	diskWait := 2 * max(p.DiskWait-2*t.facts.SyncTime, 0)
-	return took+diskWait <= t.roundTime/2+min(t.facts.Busy+p.Busy, busyRoundsMax*t.roundTime)
+	limit := t.roundTime/2 + min(t.facts.Busy+p.Busy, busyRoundsMax*t.roundTime)
+	t.links[from] = t.links[from].withResponse(age, limit-took, diskWait)
 }
 
 // leaderLink returns the link with the latest leader, from its election on.
@@ -50,14 +51,7 @@ func (t *Tracker) hasDoubts() bool {
 }
 
 // comparesLinks reports whether this server has doubts, or has been pinged by a server that has.
-func (t *Tracker) comparesLinks() bool {
-	for _, ping := range t.pings {
-		if ping.message.Doubts {
-			return true
-		}
-	}
-	return t.hasDoubts()
-}
+func (t *Tracker) comparesLinks() bool { return t.hasDoubts() || len(t.doubts) > 0 }
 
 // padIfDue pads ping now and then, unless the cell is idle and nobody has doubts. A server that is cut off pads each
 // ping, so that a new connection does not look like a repair.
@@ -115,24 +109,36 @@ func (t *Tracker) judgeOwnLinks(status *Status) {
 	switch {
 	case sincePrompt <= strikesMax && t.isLateForMajority(cutOffFrom, 1):
 		t.onProbation = true
-	case sincePrompt > 2*historyRounds || t.links[t.leader].lateIn(probationRounds) == 0:
+	case sincePrompt > 2*historyRounds || !t.links[t.leader].isStillLate(1, probationRounds):
 		t.onProbation = false
 	}
-	if t.onProbation {
+	// One response does not end a cut-off, because a lossy link has some too.
+	isUnproven := t.wasCutOff && t.round-t.promptRound <= strikesMax && t.links[t.leader].isStillLate(1, strikesMax)
+	if t.onProbation || isUnproven {
 		status.CutOff = true
 		status.HasMajority = false
 		if status.Loss == 0 {
 			status.Loss = LostPromptness
 		}
 	}
+	t.wasCutOff = status.CutOff
 	status.Slow = !status.CutOff && sincePrompt <= strikesMax && t.isLateForMajority(reportFrom, historyRounds/2)
 }
 
 // isLateForMajority reports whether the link with the leader is late, and so are so many others that the rest is no
 // majority. A link is late if it has had the given number of late pings, one of them within the given rounds.
 func (t *Tracker) isLateForMajority(pings, within int) bool {
-	isGood := func(id string) bool {
-		return t.links[id].lateIn(historyRounds) < pings || t.links[id].lateIn(within) == 0
-	}
+	isGood := func(id string) bool { return !t.links[id].isStillLate(pings, within) }
 	return !isGood(t.leader) && !t.formsMajority(isGood)
+}
+
+// FindsLate reports whether the follower with the given id is late by rule 4, as this server sees it: its link is as bad
+// as one that cuts a server off, while those with a majority are prompt.
+func (t *Tracker) FindsLate(id string) bool {
+	if id == t.leader || len(t.facts.Voters) == 1 || !t.links[id].isStillLate(cutOffFrom, recentRounds) {
+		return false
+	}
+	return t.formsMajority(func(voter string) bool {
+		return t.links[voter].promptIn(historyRounds) >= strikesMax && t.links[voter].lateIn(historyRounds) < distrustFrom
+	})
 }

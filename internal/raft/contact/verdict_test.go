@@ -68,7 +68,7 @@ func TestLateness(t *testing.T) {
 		{"all links", "abc", slowLinks("abc"), noVerdict},
 		{"the link of the only voter", "a", slowLinks("a"), noVerdict},
 		{"a link of two voters", "ab", slowLinks("a"), noVerdict},
-		{"one link", "abc", func(c *cell) { c.delayPings(1, 0, func(l string) bool { return l == "ab" || l == "ba" }) }, noVerdict},
+		{"one link", "abc", func(c *cell) { c.delayPings(1, 0, func(l string) bool { return l == "ac" || l == "ca" }) }, noVerdict},
 		{"the leader's disk", "abc", slowDisks("a"), "cut off [], accusers [b c]"},
 		{"a follower's disk", "abc", slowDisks("b"), noVerdict},
 		{"the disks of a majority", "abc", slowDisks("ab"), noVerdict},
@@ -86,6 +86,9 @@ func TestLateness(t *testing.T) {
 				c.play(1)
 				if got := c.verdict(); got != tc.want {
 					t.Fatalf("%s, want %s", got, tc.want)
+				}
+				if got := c.trackers["a"].FindsLate("b"); got != c.statuses["b"].CutOff {
+					t.Fatalf("the leader finds b late: %v", got)
 				}
 				if got := c.statuses["a"].MayBeReplaced; got == strings.HasSuffix(tc.want, "[]") {
 					t.Fatalf("MayBeReplaced is %v", got)
@@ -174,7 +177,7 @@ func TestIdleFollowersSendOneSmallPing(t *testing.T) {
 	c.delayPings(1, 0, linksOf("b"))
 	c.play(1)
 	c.delayPings(0, 0, linksOf(""))
-	c.play(historyRounds + PatienceRounds) // doubts must not keep each other alive
+	c.play(2*historyRounds + PatienceRounds) // doubts must not keep each other alive
 	for range historyRounds {
 		c.sent = 0
 		c.play(1)

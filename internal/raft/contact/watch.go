@@ -70,6 +70,13 @@ func (w *Watch) Callers() []string {
 	return w.tracker.Callers()
 }
 
+// FindsLate reports whether the follower with the given id is late for this server, while a majority is prompt.
+func (w *Watch) FindsLate(id string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.tracker.FindsLate(id)
+}
+
 // ServePing responds to another server's ping.
 func (w *Watch) ServePing(_ context.Context, p Ping) (Pong, error) {
 	if p.Replace != "" {
