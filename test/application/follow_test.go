@@ -179,6 +179,19 @@ func TestSharedQueryRunsOnceForThoseWithAccess(t *testing.T) {
 	})
 }
 
+// P7: an app may restrict a shared query to a permission.
+func TestFollowersShareOnlyWithinAPermission(t *testing.T) {
+	var runs atomic.Int64
+	run(t, func(mux *handlers.Mux) { registerPile(mux, &runs) }, func(t *testing.T, a *app) {
+		for _, s := range []*batontest.Session{a.open("table:1"), a.sitDown("bob", true), a.sitDown("cy", true)} {
+			a.follow(s, "pile").want("")
+		}
+		if n := runs.Load(); n != 2 {
+			t.Errorf("the query has run %d times for two permissions", n)
+		}
+	})
+}
+
 func TestMiddlewareSeesEachFollowerOfASharedQuery(t *testing.T) {
 	run(t, func(mux *handlers.Mux) {
 		registerPile(mux, new(atomic.Int64))

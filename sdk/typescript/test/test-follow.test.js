@@ -71,24 +71,24 @@ test('a followed query recovers when a deploy brings it back', async () => {
   assert.deepEqual([look.replies, look.error], [[null, null], undefined])
 })
 
-test('followers share a run if their input and permission are equal, until a deploy makes the query personal', async () => {
+test('followers share a run if their inputs are equal, until a deploy makes the query personal', async () => {
   let runs = 0
   function handOf(view, user) {
-    runs++
     for (const name of ['identity', 'claims', 'member']) assert.throws(() => view[name], /has no caller/)
-    return view.state.hands[user]
+    return { hand: view.state.hands[user] ?? null, run: ++runs }
   }
-  const withQuery = look =>
-    defineSession({ ...definition, authorize: ({ user }) => (user === 'eve' ? 'call' : 'close'), queries: { look } })
-  const cluster = testCluster({ table: withQuery(query(handOf, { shared: true, permission: 'close' })) })
+  const withQuery = look => defineSession({ ...definition, queries: { look } })
+  const cluster = testCluster({ table: withQuery(query(handOf, { shared: true })) })
   const session = cluster.open('table:1')
   const followers = []
   for (const user of ['ada', 'bob', 'cy', 'eve'])
     followers.push(await (await session.login(user)).follow('look', user === 'cy' ? 'cy' : 'ada'))
   const latest = () => followers.map(({ error, replies }) => error?.code ?? replies.at(-1))
-  runs = 0
   await session.call('deal', ['ada', 'ace'])
-  assert.deepEqual([runs, latest()], [2, ['ace', 'ace', null, 'permission_denied']])
+  await cluster.advance(200)
+  const [ada, bob, cy, eve] = latest()
+  assert.deepEqual([ada.hand, cy.hand], ['ace', null])
+  assert.deepEqual([bob, eve], [ada, ada])
 
   await cluster.deploy({ table: withQuery(view => view.identity) })
   await cluster.advance(2000)

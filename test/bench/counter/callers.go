@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -24,8 +23,13 @@ const (
 	retryDelay     = 10 * time.Millisecond
 )
 
-// ErrRefused matches the error for a response whose status is no success.
-var ErrRefused = errors.New("refused")
+// RefusedError is a response whose status is no success.
+type RefusedError struct {
+	Code string // Baton's code, if the body has one
+	text string
+}
+
+func (e RefusedError) Error() string { return e.text }
 
 // Endpoint is the address of the counter's method at one node.
 type Endpoint struct {
@@ -76,7 +80,9 @@ func send(ctx context.Context, client *http.Client, method, url string, header h
 	defer resp.Body.Close()
 	reply, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode/100 != 2 {
-		err = fmt.Errorf("%s: %w: %s: %s", url, ErrRefused, resp.Status, reply)
+		refusal := RefusedError{text: fmt.Sprintf("%s: %s: %s", url, resp.Status, reply)}
+		_ = json.Unmarshal(reply, &refusal)
+		err = refusal
 	}
 	return reply, resp.Header, err
 }
