@@ -162,7 +162,7 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 			m.dropWarm() // requests wait for Unfrozen: until then the owner ignores queries
 		}
 	case *wire.ServerFrame_AckWanted: // a node also sends it while a large frame arrives
-		m.lastActivity, m.line.uploadAt, m.timeouts = now, now, 0
+		m.lastActivity, m.timeouts = now, 0
 		m.sendAck()
 	case *wire.ServerFrame_Standing:
 		if r == m.lookup.attempt && r.mayStandBy {

@@ -33,7 +33,6 @@ type lineWatch struct {
 	gap           time.Duration // the longest recent pause between such frames
 	checkAt       time.Duration // when the next one is overdue; 0: none is expected
 	checkedAt     time.Duration // when the running check began; 0: none runs
-	uploadAt      time.Duration // when the node last said that a frame is still arriving
 	isDownloading bool          // a part of a frame has arrived
 }
 
@@ -100,16 +99,10 @@ func (m *sessionMachine) tickLine(now time.Duration) {
 // lineTimeout returns how long a line may take to acknowledge a probe.
 func (m *sessionMachine) lineTimeout() time.Duration {
 	timeout := m.cfg.responseTimeout
-	if m.line.isDownloading || m.isUploading() {
+	if m.line.isDownloading {
 		timeout *= transferTimeouts
 	}
 	return max(timeout, timeoutRTTs*m.cfg.rtt(m.serving.id))
-}
-
-// isUploading reports whether the node has reported progress with a request or a message that is still unanswered.
-func (m *sessionMachine) isUploading() bool {
-	sentAt, waits := m.oldestSentAt()
-	return waits && sentAt < m.line.uploadAt
 }
 
 // doubtLine starts a lookup at the time at, because a probe was not acknowledged. The serving route stays open.

@@ -3,6 +3,7 @@ package lines
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"runtime"
@@ -65,11 +66,14 @@ func TestEachClientOnEachLine(t *testing.T) {
 		t.Skip("it needs a network namespace: run make test-lines")
 	}
 	ip(t, "link set lo up")
+	var mgmtAddrs []string
 	for i := range nodeCount {
+		mgmtAddrs = append(mgmtAddrs, fmt.Sprintf("10.9.0.%d:7401", i+1))
 		ip(t, "address add 10.9.0.%d/32 dev lo", i+1)
 	}
 	cluster := testcluster.Start(t, testcluster.Options{Mux: newMux, Edit: func(i int, cfg *server.Config) {
 		cfg.UserAddr, cfg.Web, cfg.Profile = userAddr(i+1), &server.Web{}, "wan"
+		cfg.MgmtAddr, cfg.Join = mgmtAddrs[i], mgmtAddrs
 	}})
 	var rows sync.WaitGroup // they mostly wait, so -parallel must not limit them
 	for i, condition := range conditions {
@@ -96,15 +100,21 @@ func runRow(t *testing.T, number int, condition condition, client client, pki st
 	out, err := cmd.StdoutPipe()
 	rig.Must(t, err)
 	cmd.Stderr = cmd.Stdout
+	in, err := cmd.StdinPipe()
+	rig.Must(t, err)
 	rig.Must(t, cmd.Start())
 	began := time.Now()
 	var said []string
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		t.Logf("%5.1f s: %s", time.Since(began).Seconds(), lines.Text())
 		said = append(said, lines.Text())
-		if lines.Text() == "halfway" && condition.fault != nil {
+		if lines.Text() != "halfway" {
+			continue
+		}
+		if condition.fault != nil {
 			condition.fault(line)
 		}
+		_, _ = fmt.Fprintln(in) // Wait reports a client that has failed
 	}
 	rig.Must(t, cmd.Wait())
 	if condition.staysConnected && slices.Contains(said, "reconnected") {

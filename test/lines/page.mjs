@@ -1,5 +1,6 @@
 // The work of runGoClient in work_linux_test.go, with the client of pages.
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { createRequire } from 'node:module'
 import { connect } from '../../sdk/typescript/dist/client.js'
 
@@ -23,6 +24,11 @@ session.watch(({ is }) => {
   if (isOffline !== (is === 'away')) console.log('offline', (isOffline = !isOffline))
 })
 
+function awaitFault() {
+  console.log('halfway')
+  return once(process.stdin, 'data')
+}
+
 /** Returns a function that checks the next value of `values`. */
 function expecting(values) {
   const iterator = values[Symbol.asyncIterator]()
@@ -32,7 +38,7 @@ function expecting(values) {
 const expectToken = expecting(session.stream('tokens', tokenCount))
 for (let n = 1; n <= tokenCount; n++) {
   await expectToken(n)
-  if (n === tokenCount / 2) console.log('halfway')
+  if (n === tokenCount / 2) await awaitFault()
 }
 
 const echoes = session.stream('echo', 0),
@@ -40,7 +46,7 @@ const echoes = session.stream('echo', 0),
   expectFollowed = expecting(session.follow('last', 0))
 await expectFollowed('')
 for (let n = 1; n <= roundCount; n++) {
-  if (n === roundCount / 2) console.log('halfway')
+  if (n === roundCount / 2) await awaitFault()
   const text = 'x'.repeat(n === roundCount ? largeBytes : 1)
   assert.equal(await session.call('add', text), n + text)
   await expectFollowed(n + text)

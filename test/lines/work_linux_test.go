@@ -79,17 +79,26 @@ func expect[T comparable](got, want T) {
 	}
 }
 
+// awaitFault returns when the test has caused the fault of the line, if it has one.
+func awaitFault() {
+	fmt.Println("halfway")
+	must(fmt.Scanln())
+}
+
 // runGoClient first only reads a stream. Then it calls, follows and streams in rounds, the last of which has large values.
 func runGoClient(nodes []string, pki string) {
 	ctx, cancel := context.WithTimeout(context.Background(), hangLimit)
 	defer cancel()
 	var wasAttached atomic.Bool
 	client := must(baton.Dial(ctx, baton.ClientConfig{Addrs: nodes, PKI: pki, OnAttempt: func(a baton.Attempt) {
-		if a.Err == nil && wasAttached.Swap(true) {
+		if a.Err != nil {
+			fmt.Println(a.Err)
+		} else if wasAttached.Swap(true) {
 			fmt.Println("reconnected")
 		}
 	}}))
 	defer client.Close()
+	fmt.Println("dialled")
 	session := must(client.Open(ctx, baton.OpenOptions{}))
 	session.OnOffline(func(isOffline bool) { fmt.Println("offline", isOffline) })
 
@@ -97,7 +106,7 @@ func runGoClient(nodes []string, pki string) {
 	for n := 1; n <= tokenCount; n++ {
 		expect(must(counted.Recv(ctx)), n)
 		if n == tokenCount/2 {
-			fmt.Println("halfway")
+			awaitFault()
 		}
 	}
 
@@ -113,7 +122,7 @@ func runGoClient(nodes []string, pki string) {
 		text := "x"
 		switch n {
 		case roundCount / 2:
-			fmt.Println("halfway")
+			awaitFault()
 		case roundCount:
 			text = strings.Repeat("x", largeBytes)
 		}

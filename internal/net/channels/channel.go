@@ -135,6 +135,10 @@ func (c *channel) Write(b []byte) (sent int, err error) {
 			break
 		}
 		record = AppendRecord(record[:0], RecordData, c.id, b[sent:sent+n])
+		if c.of.isClient && c.of.isPart(n) {
+			c.of.life.unconfirmedParts.Add(1)
+			record = AppendRecord(record, RecordPing, afterPart, nil)
+		}
 		if err := c.of.out.write(record); err != nil {
 			return sent, err
 		}

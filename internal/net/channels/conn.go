@@ -137,7 +137,7 @@ func (c *Conn) receive() {
 // handleRecord reports whether the record is valid.
 func (c *Conn) handleRecord(kind byte, id uint32, payload []byte) bool {
 	if kind == RecordPing {
-		c.handlePing(payload)
+		c.handlePing(id, payload)
 		return true
 	}
 	ch, refused := c.findOrOpen(id, kind == RecordData && !c.isClient)
@@ -146,6 +146,7 @@ func (c *Conn) handleRecord(kind byte, id uint32, payload []byte) bool {
 		c.out.post(RecordEnd, id, nil)
 	case ch == nil: // it has ended here while the record was on its way
 	case kind == RecordData:
+		c.life.isDownloading.Store(c.isPart(len(payload)))
 		return ch.deliver(payload)
 	case kind == RecordEnd:
 		ch.endByPeer()

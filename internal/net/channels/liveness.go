@@ -10,13 +10,23 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// silenceChecks is how often in Config.SilenceMax an end looks whether a record has arrived.
-const silenceChecks = 3
+const (
+	// silenceChecks is how often in Config.SilenceMax an end looks whether a record has arrived.
+	silenceChecks = 3
+	// afterPart is the channel of the ping that follows each part of a client's large write. The responses show all
+	// sessions of the connection that the line carries bytes.
+	afterPart = 1
+	// partTime is how long a part takes on a slow line.
+	partTime = time.Second
+)
 
 // liveness is what one end knows about the health of the other.
 type liveness struct {
 	records  atomic.Uint64 // received
 	isCutOff atomic.Bool   // see lacksLeader
+
+	unconfirmedParts atomic.Int64 // the pings of afterPart without a response
+	isDownloading    atomic.Bool  // the last data was a part, so more is on its way
 
 	mu       sync.Mutex
 	pingedAt time.Duration // valid while isPinged
@@ -29,6 +39,11 @@ type liveness struct {
 // lacksLeader reports whether the node has had no leader for a while. A client then opens no further channel: its next
 // connection may reach another node behind the same address.
 func (l *liveness) lacksLeader() bool { return l.isCutOff.Load() }
+
+// isPart reports whether a record with n bytes of data seems to be a part of a large write, and not its last.
+func (c *Conn) isPart(n int) bool {
+	return c.cfg.IsWebSocket && (n == partBytes || n == firstPartBytes)
+}
 
 func (c *Conn) watchLiveness() {
 	c.watchSilence(0, 0)
@@ -77,16 +92,20 @@ func (c *Conn) Ping() bool {
 }
 
 // handlePing responds to a client's ping, or records the node's response.
-func (c *Conn) handlePing(payload []byte) {
+func (c *Conn) handlePing(id uint32, payload []byte) {
 	if !c.isClient {
 		state := []byte{0}
 		if c.cfg.HasLeader() {
 			state[0] = 1
 		}
-		c.out.post(RecordPing, 0, state)
+		c.out.post(RecordPing, id, state)
 		return
 	}
 	l := &c.life
+	if id == afterPart {
+		l.unconfirmedParts.Add(-1)
+		return
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := c.cfg.Clock.Now()
@@ -100,9 +119,14 @@ func (c *Conn) handlePing(payload []byte) {
 	l.isCutOff.Store(l.cutOffAt != 0 && now >= l.cutOffAt)
 }
 
-// ConnectionStats has the round trip of a client's latest ping, and counts records as packets.
+// ConnectionStats has the round trip of a client's latest ping, and counts records as packets. While parts are on their
+// way, SmoothedRTT allows for one before the next response.
 func (c *Conn) ConnectionStats() quic.ConnectionStats {
 	c.life.mu.Lock()
 	defer c.life.mu.Unlock()
-	return quic.ConnectionStats{LatestRTT: c.life.rtt, SmoothedRTT: c.life.rtt, PacketsReceived: c.life.records.Load()}
+	expected := min(c.life.rtt, partTime) // a longer one has waited behind parts
+	if c.life.unconfirmedParts.Load() > 0 || c.life.isDownloading.Load() {
+		expected = partTime
+	}
+	return quic.ConnectionStats{LatestRTT: c.life.rtt, SmoothedRTT: expected, PacketsReceived: c.life.records.Load()}
 }
