@@ -81,7 +81,7 @@ PACKAGES_AT_ONCE ?= 3
 CONCURRENT = ./internal/worker ./internal/client ./rpcnet/... ./internal/gateway/web ./internal/env/gopool
 
 # Packages whose tests start nodes. make test neither runs nor links them.
-NODE_PACKAGES = ./server ./cluster ./cli ./backend ./examples/agent ./examples/logins ./internal/gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
+NODE_PACKAGES = ./server ./cluster ./cli ./backend ./examples/agent ./examples/logins ./internal/gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
 
 MODULE = github.com/baton-cluster/baton
 TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...))

@@ -354,6 +354,9 @@ func (p *ConnPool) connect(addr string, conf *tls.Config, f DialOptions) (MuxCon
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
 	limit := p.DialTimeout(addr, f.Storm > 0)
+	if f.Hello && limit > p.cfg.DialTimeout { // the line may be slow, and no call waits
+		limit = max(limit, p.cfg.DialTimeout<<dialDoublingsMax)
+	}
 	to, err := p.resolve(ctx, addr, limit)
 	if err != nil {
 		return nil, nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot resolve %s: %v", addr, err)

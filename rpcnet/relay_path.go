@@ -16,6 +16,9 @@ import (
 // blockedCheckEvery is how often a node tries a user port again that it could not reach.
 const blockedCheckEvery = time.Second
 
+// relayKeepalives is how many keepalives an idle relay connection sends within its idle timeout.
+const relayKeepalives = 5
+
 // RelayTarget says how a relay reaches another node.
 type RelayTarget struct {
 	Node string // its id
@@ -105,6 +108,8 @@ func (p *relayPaths) release(up upstream) {
 
 // ackWatch records that the other end of a relay connection owes an acknowledgement.
 type ackWatch struct {
+	idle sync.Once // starts relayPaths.watchIdle
+
 	mu      sync.Mutex
 	mark    AckMark       // from before the oldest frame that may be unacknowledged
 	sentAt  time.Duration // of that frame
@@ -118,6 +123,7 @@ func (p *relayPaths) expectAck(up upstream, to RelayTarget) {
 		return
 	}
 	w := &up.conn.acks
+	w.idle.Do(func() { p.workers.Go(func() { p.watchIdle(up.conn, to) }) })
 	mark := up.conn.AckMark()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -128,6 +134,19 @@ func (p *relayPaths) expectAck(up upstream, to RelayTarget) {
 	if !w.running {
 		w.running = true
 		p.workers.Go(func() { p.watch(up.conn, to) })
+	}
+}
+
+// watchIdle expects an acknowledgement whenever a connection has been silent for so long that QUIC has sent a keepalive.
+// Clients that only wait send no frame that would show a closed port.
+func (p *relayPaths) watchIdle(conn *PooledConn, to RelayTarget) {
+	var before uint64
+	for env.Sleep(conn.qc.Context(), p.clock, p.pool.cfg.QUIC.KeepAlivePeriod*5/4) == nil {
+		packets := conn.Stats().PacketsReceived
+		if packets == before {
+			p.expectAck(upstream{conn: conn}, to)
+		}
+		before = packets
 	}
 }
 

@@ -81,9 +81,11 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 		s.cancel()
 		return nil, fmt.Errorf("rpcnet: cannot listen on %s: %w", cfg.Packet.LocalAddr(), err)
 	}
+	relayQUIC := QUICClientConfig(cfg.IdleTimeout)
+	relayQUIC.KeepAlivePeriod = cfg.IdleTimeout / relayKeepalives
 	pool := NewConnPool(PoolConfig{
 		Transport: s.tr, Clock: cfg.Clock, DialTimeout: cfg.RelayDialTimeout,
-		QUIC: QUICClientConfig(cfg.IdleTimeout), Workers: &s.workers,
+		QUIC: relayQUIC, Workers: &s.workers,
 	})
 	s.relays = &relayPaths{
 		pool: pool, patience: cfg.RelayDialTimeout, queueBytesMax: cfg.QueueBytesMax, workers: &s.workers, clock: cfg.Clock, log: cfg.Log,

@@ -28,8 +28,10 @@ const (
 	// before the client looks for another route to the session.
 	ResponseTimeoutDefault = time.Second
 	// helloHedgeDelay is how long Dial waits for one node before it also tries
-	// the next.
-	helloHedgeDelay = 200 * time.Millisecond
+	// the next. If all have failed, it waits for helloHedgeDelayMax: on a slow
+	// line, concurrent handshakes keep each other from finishing.
+	helloHedgeDelay    = 200 * time.Millisecond
+	helloHedgeDelayMax = 2 * time.Second
 )
 
 // ClientConfig configures a Client. Addrs is required, and TLS unless all addresses are URLs.
@@ -199,8 +201,8 @@ func (c *Client) connect(ctx context.Context) error {
 	if _, ok := given.Deadline(); !ok {
 		defer c.cfg.Clock.AfterFunc(c.cfg.RequestTimeout, cancel).Stop()
 	}
-	for round := 1; ; round++ {
-		last, final := c.sendHelloToAny(ctx)
+	for round, hedge := 1, helloHedgeDelay; ; round, hedge = round+1, helloHedgeDelayMax {
+		last, final := c.sendHelloToAny(ctx, hedge)
 		if last == nil || final {
 			return last
 		}
@@ -226,10 +228,10 @@ func (c *Client) connect(ctx context.Context) error {
 }
 
 // sendHelloToAny sends Hello to each configured node once, until one responds. It
-// tries the next node after a failure or after helloHedgeDelay. last is the
+// tries the next node after a failure or after hedge. last is the
 // latest error, nil if a node responded; final reports that all nodes refused
 // the client permanently.
-func (c *Client) sendHelloToAny(ctx context.Context) (last error, final bool) {
+func (c *Client) sendHelloToAny(ctx context.Context, hedge time.Duration) (last error, final bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := make(chan error, len(c.cfg.Addrs))
@@ -241,7 +243,7 @@ func (c *Client) sendHelloToAny(ctx context.Context) (last error, final bool) {
 			begun++
 			c.wg.Go(func() { answers <- c.sendHello(ctx, addr) })
 			if begun < len(c.cfg.Addrs) {
-				defer c.cfg.Clock.AfterFunc(helloHedgeDelay, func() { close(late) }).Stop()
+				defer c.cfg.Clock.AfterFunc(hedge, func() { close(late) }).Stop()
 			}
 		}
 		select {

@@ -78,21 +78,17 @@ func (m *sessionMachine) checkLine(now time.Duration) {
 // tickLine begins a check when data is overdue, and starts a lookup if the node acknowledges nothing for lineTimeout.
 func (m *sessionMachine) tickLine(now time.Duration) {
 	w := &m.line
-	if m.out.reached(now, w.checkAt) {
-		w.checkAt = 0
-		m.checkLine(now)
-	}
-	if w.checkedAt == 0 {
-		return
-	}
-	if m.state != stateServing || m.cfg.gotPackets(m.serving.id) {
+	switch {
+	case w.checkedAt == 0:
+	case m.state != stateServing || m.cfg.gotPackets(m.serving.id):
 		w.checkedAt = 0
-		return
-	}
-	timeout := m.lineTimeout()
-	if m.out.reached(now, max(w.checkedAt+timeout, m.probedAt+timeout/probePart)) {
+	case m.out.reached(now, max(w.checkedAt+m.lineTimeout(), m.probedAt+m.lineTimeout()/probePart)):
 		w.checkedAt = 0
 		m.doubtLine(now, now+m.reconnectDelay())
+	}
+	if m.out.reached(now, w.checkAt) { // last, because gotPackets restarts only when the runner has sent the probe
+		w.checkAt = 0
+		m.checkLine(now)
 	}
 }
 

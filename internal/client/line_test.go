@@ -25,10 +25,12 @@ func TestReaderProbesOnceWhenDataStops(t *testing.T) {
 }
 
 func TestReaderKeepsALineThatAnswersLate(t *testing.T) {
-	lives := map[int]bool{}
+	lives := map[int]bool{1: true}
 	s := listening(t, 0, lives)
 	readSteadily(s, 200*ms)
-	s.want(s.pass(1399*ms), "listen 1\nsend 1 pushes<=0 ack=1")
+	s.want(s.pass(400*ms), "listen 1\nsend 1 pushes<=0 ack=1")
+	lives[1] = false
+	s.want(s.pass(999*ms), "")
 	s.want(s.pass(ms), "dial 2 b:1 attach standby")
 	wasOffline := s.m.isOffline()
 	lives[1] = true

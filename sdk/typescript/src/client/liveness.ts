@@ -29,9 +29,9 @@ export class Liveness {
     return patienceMsMin + 2 * this.roundTripMs
   }
 
-  /** Whether data has arrived within the last second. */
+  /** Whether data arrives at least once a second. */
   get isFlowing(): boolean {
-    return now() - this.#dataAt < waitingSilenceMs
+    return Math.max(now() - this.#dataAt, this.#gapMs) < waitingSilenceMs
   }
 
   /** The bytes of large records whose arrival the node has not confirmed yet. */
