@@ -26,8 +26,8 @@ func TestNoFalseAlarm(t *testing.T) {
 		{"rough", "lan", (*stage).endureRoughRun, 2},
 		{"overload", "lan", (*stage).endureOverload, 0},
 		{"snapshot", "lan", (*stage).endureSnapshotTransfer, 0},
-		{"loss3", "lan", func(s *stage) { s.endureEqualLoss(0.03) }, 2},
 		{"loss10", "lan", func(s *stage) { s.endureEqualLoss(0.1) }, 2},
+		{"loss20", "lan", func(s *stage) { s.endureEqualLoss(0.2) }, 2},
 		{"far-leader", "wan", func(s *stage) { s.endureDistance(s.leader()) }, 0},
 		{"far-follower", "wan", func(s *stage) { s.endureDistance(s.followers()[0]) }, 0},
 	} {
@@ -118,11 +118,11 @@ func (s *stage) endureOverload() {
 
 // endureSnapshotTransfer adds a node, whose snapshot fills the link from the leader for some seconds.
 func (s *stage) endureSnapshotTransfer() {
-	const valueBytes, values, bytesPerSecond = 64 << 10, 64, 1 << 20
+	const valueBytes, values, bytesPerSecond = 256 << 10, 16, 1 << 20
 	leader := s.leader()
-	session := s.openAt("large", leader, time.Hour)
 	for i := range values {
-		_, err := session.Put(s.c.within(patience), fmt.Sprint(i), randomBytes(valueBytes))
+		session := s.openAt(fmt.Sprint("large", i), leader, time.Hour)
+		_, err := session.Put(s.c.within(patience), "k", randomBytes(valueBytes))
 		rig.Must(s.t, err)
 	}
 	newNemesis(s.world, nil).erase()() // an erasure trims the log

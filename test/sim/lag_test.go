@@ -93,12 +93,15 @@ func TestNodeThatIsFarBehindGivesUpItsSessions(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
 		j := s.seatedJury()
 		leader, slow := s.leader(), s.followers()[0]
-		before := s.find(slow)
+		observer := s.adminOf(leader) // the slow node's own status would be out of date
+		defer func() { _ = observer.Close() }()
 		defer s.keepWriting(s.openAt("busy", leader, time.Hour), 5*time.Millisecond)()
 		slow.disk.slowDown(time.Second)
 		s.expectService(j, leader)
-		if after := s.find(slow); after.State != "fenced" || after.Incarnation != before.Incarnation {
-			t.Errorf("%s is %s in incarnation %d, after %d", slow.name, after.State, after.Incarnation, before.Incarnation)
+		for _, n := range s.statusAt(observer).Nodes {
+			if (n.State == "fenced") != (n.Name == slow.name) {
+				t.Errorf("%s is far behind, and %s is %s", slow.name, n.Name, n.State)
+			}
 		}
 		slow.disk.slowDown(0)
 		s.healthy()

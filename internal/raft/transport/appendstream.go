@@ -17,6 +17,10 @@ import (
 // bufferKeepBytes is the largest buffer that a pipeline keeps between two requests.
 const bufferKeepBytes = 256 << 10
 
+// slowDivisor derives from the timeout of a request how long a follower may take before it counts as slow. That is
+// longer than a round trip.
+const slowDivisor = 30
+
 // streamTransport opens pipelines as append streams.
 type streamTransport struct {
 	raftNetwork
@@ -77,6 +81,7 @@ type streamPipeline struct {
 	done    chan raft.AppendFuture
 	closed  chan struct{}
 	reader  sync.WaitGroup
+	sample  *streamFuture // the request by which isFollowerSlow measures, or nil
 }
 
 func newStreamPipeline(conn net.Conn, timeout time.Duration) *streamPipeline {
@@ -89,8 +94,7 @@ func newStreamPipeline(conn net.Conn, timeout time.Duration) *streamPipeline {
 }
 
 func (p *streamPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	f := &streamFuture{start: time.Now(), req: req, resp: resp}
-	f.resolved.Add(1)
+	f := &streamFuture{start: time.Now(), req: req, resp: resp, resolved: make(chan struct{})}
 	b := appendRequest(p.buffer[:0], req)
 	if cap(b) <= bufferKeepBytes {
 		p.buffer = b
@@ -101,10 +105,40 @@ func (p *streamPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raf
 	}
 	select {
 	case p.pending <- f:
+		p.awaitSlowFollower(f)
 		return f, nil
 	case <-p.closed:
 		return nil, raft.ErrPipelineShutdown
 	}
+}
+
+// awaitSlowFollower waits for the response to f if the follower is slow, so that raft gathers the next entries in one
+// request. A follower syncs each request, and would otherwise fall behind by inFlight syncs. After a full request there is
+// nothing to gather.
+func (p *streamPipeline) awaitSlowFollower(f *streamFuture) {
+	entries := len(f.req.Entries)
+	if entries == 0 || !p.isFollowerSlow(f) || entries == MaxAppendEntries || entryBytes(f.req) >= appendBytesMax/2 {
+		return
+	}
+	select {
+	case <-f.resolved:
+	case <-time.After(p.timeout): // raft may have stopped reading responses
+	}
+}
+
+// isFollowerSlow reports whether the sample has taken long, or does so now. If it has its response, next replaces it.
+func (p *streamPipeline) isFollowerSlow(next *streamFuture) bool {
+	if p.sample == nil {
+		p.sample = next
+	}
+	took := next.start.Sub(p.sample.start)
+	select {
+	case <-p.sample.resolved:
+		took = p.sample.took
+		p.sample = next
+	default:
+	}
+	return took > p.timeout/slowDivisor
 }
 
 // readResponses resolves the pending requests in order. After an error all of them fail. An idle
@@ -126,7 +160,8 @@ func (p *streamPipeline) readResponses() {
 			return
 		}
 		*f.resp, f.err = resp, err
-		f.resolved.Done()
+		f.took = time.Since(f.start)
+		close(f.resolved)
 		select {
 		case p.done <- f:
 		case <-p.closed:
@@ -150,7 +185,8 @@ type streamFuture struct {
 	req      *raft.AppendEntriesRequest
 	resp     *raft.AppendEntriesResponse
 	err      error
-	resolved sync.WaitGroup
+	took     time.Duration
+	resolved chan struct{} // closed when resp, err and took are set
 }
 
 func (f *streamFuture) Start() time.Time                      { return f.start }
@@ -158,7 +194,7 @@ func (f *streamFuture) Request() *raft.AppendEntriesRequest   { return f.req }
 func (f *streamFuture) Response() *raft.AppendEntriesResponse { return f.resp }
 
 func (f *streamFuture) Error() error {
-	f.resolved.Wait()
+	<-f.resolved
 	return f.err
 }
 
