@@ -16,7 +16,8 @@ var methodPing = peer.Method[contact.Ping, contact.Pong]{Name: "contact.ping", S
 
 func (g *Group) newContactWatch() *contact.Watch {
 	return contact.NewWatch(contact.Config{
-		Self: g.cfg.ID, Round: g.cfg.Timings.Heartbeat / 2, Facts: g.contactFacts, Ping: g.sendPing,
+		Applied: g.wait.index.Load,
+		Self:    g.cfg.ID, Round: g.cfg.Timings.Heartbeat / 2, Facts: g.contactFacts, Ping: g.sendPing,
 		DiskWait: func() time.Duration { return g.guard.OldestPendingWriteAge() },
 		OnCutOff: g.cfg.OnIsolated, OnLateLeader: g.replaceLateLeader, Clock: g.cfg.Clock, Log: g.cfg.Log,
 	})
@@ -29,8 +30,7 @@ func (g *Group) Contact() *contact.Watch { return g.contact }
 func (g *Group) contactFacts() contact.Facts {
 	leader, _ := g.Leader()
 	return contact.Facts{
-		Applied: g.wait.index.Load(),
-		Leader:  leader, Term: g.raft.CurrentTerm(), Voters: g.latestVoters(), LastContact: g.raft.LastContact(),
+		Leader: leader, Term: g.raft.CurrentTerm(), Voters: g.latestVoters(), LastContact: g.raft.LastContact(),
 		LastIndex: g.raft.LastIndex(), Commit: g.raft.CommitIndex(), DiskBusy: g.guard.OldestPendingWriteAge() > 0 || g.CannotAppend(),
 		SyncTime: g.syncTime(), Traffic: g.trans.Traffic(),
 	}

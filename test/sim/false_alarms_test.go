@@ -48,7 +48,7 @@ func TestNoFalseAlarm(t *testing.T) {
 				elections, fences := after.Term-before.Term, after.Detection.Fences-before.Detection.Fences
 				t.Logf("%d elections, %d fences", elections, fences)
 				if max(elections, fences) > c.alarmsMax {
-					t.Errorf("want at most %d of each", c.alarmsMax)
+					s.t.Errorf("want at most %d of each", c.alarmsMax)
 				}
 			})
 		})

@@ -89,8 +89,6 @@ type Facts struct {
 	Leader string // the id of the leader that Raft knows, or empty
 	Term   uint64
 	Voters []string
-	// Applied is the index of the last entry in this server's replica.
-	Applied uint64
 	// LastContact is when a leader was last heard. Only its changes matter.
 	LastContact time.Time
 	// LastIndex is the end of this server's log, and Commit its commit index.
@@ -283,7 +281,7 @@ func dropOld[T any](messages map[string]received[T], oldest int) {
 
 // NextPing returns the ping of this round, and the ids of its recipients.
 func (t *Tracker) NextPing() (ping Ping, to []string) {
-	ping = Ping{From: t.self, Applied: t.facts.Applied, Doubts: t.hasDoubts(), Distrusts: t.distrustsLeader(), round: t.round}
+	ping = Ping{From: t.self, Doubts: t.hasDoubts(), Distrusts: t.distrustsLeader(), round: t.round}
 	t.padIfDue(&ping)
 	if t.consents() {
 		ping.ConsentTerm = t.facts.Term

@@ -1,9 +1,6 @@
 package contact
 
-import (
-	"math/bits"
-	"slices"
-)
+import "math/bits"
 
 // Lag is the leader's verdict on a server's replica. The zero value means that the replica keeps up.
 type Lag uint8
@@ -17,107 +14,85 @@ const (
 )
 
 const (
-	// A replica is late in a round if it lacks what a majority had applied lateRounds earlier. It is FarBehind if it
-	// lacks what they had applied farRounds earlier.
-	lateRounds, farRounds = 2, 16
-	// lateCountMax is in how many of the last 16 rounds a replica may be late without a verdict.
+	// A replica is late at a ping if it lacks what the leader had applied latePings pings earlier. That allows for Raft's
+	// commit timeout. It is FarBehind if it lacks what the leader had applied farPings pings earlier.
+	latePings, farPings = 2, 16
+	// lateCountMax is at how many of the last 16 pings a replica may be late without a verdict.
 	lateCountMax = 5
-	// promptRounds is how far a prompt majority is behind the leader at most. It allows for Raft's commit timeout, and for
-	// the age of a ping.
-	promptRounds = 3
 )
-
-// lateness has a bit for each of the last 16 rounds, which is set if a replica was late. The lowest is the newest.
-type lateness uint16
-
-func (l *lateness) record(isLate bool) {
-	*l <<= 1
-	if isLate {
-		*l |= 1
-	}
-}
-
-// isOver reports whether the replica was on time in the last eight rounds.
-func (l lateness) isOver() bool { return uint8(l) == 0 }
-
-// progress has an applied index for each of the last rounds, by its age in rounds.
-type progress [farRounds + 1]uint64
-
-func (p *progress) record(index uint64) {
-	copy(p[1:], p[:])
-	p[0] = index
-}
 
 // replica is what a leader knows about another server's replica.
 type replica struct {
-	applied uint64 // as of the server's last ping
-	age     int    // of that ping, in rounds
-	late    lateness
-	lag     Lag
+	// due has the leader's applied index at each of the server's last pings, and late has a bit for each at which the
+	// replica was late. Both begin with the newest.
+	due  [farPings + 1]uint64
+	late uint16
+	age  int // of the last ping, in rounds
+	lag  Lag
 }
 
-// lagTable lets a leader find the replicas that lag, whether their disks, processors or links are the cause. It compares
-// each with the majority of the voters, and only while that majority follows the leader promptly. So if all servers are
-// slow alike, none lags. The zero value is an empty table.
+func (r replica) isPrompt() bool     { return r.late == 0 }
+func (r replica) isSeldomLate() bool { return bits.OnesCount16(r.late) <= lateCountMax }
+func (r replica) hasRecovered() bool { return uint8(r.late) == 0 }
+
+// lagTable lets a leader find the replicas that lag, whether their disks, processors or links are the cause. A verdict
+// needs a majority of prompt voters, so if all servers are slow alike, none lags.
 type lagTable struct {
-	replicas         map[string]replica // by id
-	leader, majority progress
-	majorityLate     lateness
+	facts    Facts
+	replicas map[string]replica // by id; nil unless this server leads
 }
 
-// receivePing records how far the sender has applied the log, and returns the verdict on it.
-func (t *lagTable) receivePing(p Ping) Lag {
-	if t.replicas == nil {
+// beginRound forgets the servers that have fallen silent, which are a matter for the other rules.
+func (t *lagTable) beginRound(f Facts, leads bool) {
+	t.facts = f
+	if !leads {
+		t.replicas = nil
+	} else if t.replicas == nil {
 		t.replicas = map[string]replica{}
 	}
+	for id, r := range t.replicas {
+		r.age++
+		t.replicas[id] = r
+		if r.age > PatienceRounds {
+			delete(t.replicas, id)
+		}
+	}
+}
+
+// receivePing returns the verdict on the sender's replica, given this server's applied index. A verdict stands until the
+// replica has kept up for eight pings, so that it does not change with each pause of the load.
+func (t *lagTable) receivePing(p Ping, applied uint64) Lag {
+	if t.replicas == nil {
+		return 0
+	}
 	r := t.replicas[p.From]
-	r.applied, r.age = p.Applied, 0
+	r.age = 0
+	copy(r.due[1:], r.due[:])
+	r.due[0] = applied
+	r.late <<= 1
+	if p.Applied < r.due[latePings] {
+		r.late |= 1
+	}
+	switch {
+	case r.hasRecovered() || !t.formsMajority(replica.isSeldomLate):
+		r.lag = 0
+	case r.isSeldomLate() || !t.formsMajority(replica.isPrompt):
+	case p.Applied < r.due[farPings]:
+		r.lag = FarBehind
+	default:
+		r.lag = max(r.lag, Behind)
+	}
 	t.replicas[p.From] = r
 	return r.lag
 }
 
-// beginRound judges all replicas. f holds the leader's own facts.
-func (t *lagTable) beginRound(f Facts) {
-	t.leader.record(f.Applied)
-	t.majority.record(t.appliedByMajority(f))
-	t.majorityLate.record(t.majority[0] < t.leader[promptRounds])
-	for id, r := range t.replicas {
-		if r.age++; r.age > PatienceRounds { // a silent server is a matter for the other rules
-			delete(t.replicas, id)
-			continue
-		}
-		r.late.record(r.applied < t.majority[lateRounds])
-		r.lag = t.judge(r)
-		t.replicas[id] = r
-	}
-}
-
-// judge returns the next verdict on r. A verdict stands until the replica has kept up for a while, so that it does not
-// change with each pause of the load.
-func (t *lagTable) judge(r replica) Lag {
-	switch {
-	case r.late.isOver():
-		return 0
-	case bits.OnesCount16(uint16(r.late)) <= lateCountMax || !t.majorityLate.isOver():
-		return r.lag
-	case r.applied < t.majority[farRounds]:
-		return FarBehind
-	}
-	return max(r.lag, Behind)
-}
-
-// appliedByMajority returns the highest index that a majority of the voters is known to have applied.
-func (t *lagTable) appliedByMajority(f Facts) uint64 {
-	if len(f.Voters) == 0 {
-		return 0
-	}
-	applied := make([]uint64, len(f.Voters))
-	for i, id := range f.Voters {
-		applied[i] = t.replicas[id].applied
-		if id == f.Leader {
-			applied[i] = f.Applied
+// formsMajority reports whether the leader and the voters whose replicas match are a majority of the voters.
+func (t *lagTable) formsMajority(match func(replica) bool) bool {
+	count := 0
+	for _, id := range t.facts.Voters {
+		if r, pings := t.replicas[id]; id == t.facts.Leader || pings && match(r) {
+			count++
 		}
 	}
-	slices.Sort(applied)
-	return applied[(len(applied)-1)/2]
+	return count > len(t.facts.Voters)/2
 }

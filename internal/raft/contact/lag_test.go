@@ -29,15 +29,16 @@ func TestVerdictsOnLag(t *testing.T) {
 		},
 	} {
 		var table lagTable
-		facts := Facts{Leader: "a", Voters: []string{"a", "b", "c"}, Applied: 100}
+		facts := Facts{Leader: "a", Voters: []string{"a", "b", "c"}}
+		applied := uint64(100)
 		others := []string{"b", "c", "d"}
 		for n, p := range slices.Insert(phases, 0, phase{rounds: 20}) {
 			for range p.rounds {
-				facts.Applied++
+				applied++
 				for i, id := range others {
-					table.receivePing(Ping{From: id, Applied: facts.Applied - p.behind[i]})
+					table.receivePing(Ping{From: id, Applied: applied - p.behind[i]}, applied)
 				}
-				table.beginRound(facts)
+				table.beginRound(facts, true)
 			}
 			for i, id := range others {
 				if got := table.replicas[id].lag; got != p.want[i] {

@@ -16,6 +16,8 @@ type Config struct {
 	Self  string        // this server's id
 	Round time.Duration // the length of a round; more than the interval between Raft's heartbeats
 	Facts func() Facts
+	// Applied returns the index of the last entry in this server's replica. It must not block.
+	Applied func() uint64
 	// DiskWait returns for how long the oldest pending write to the disk has lasted, or 0.
 	DiskWait func() time.Duration
 	// Ping sends a ping to the server with the id to.
@@ -37,7 +39,7 @@ type Watch struct {
 	mu      sync.Mutex
 	tracker *Tracker
 	load    load
-	lags    lagTable // judges only while this server leads
+	lags    lagTable
 	ownLag  Lag
 	// inContact ends when this server is cut off. It is replaced when the server is well again.
 	inContact    context.Context
@@ -87,7 +89,7 @@ func (w *Watch) ServePing(_ context.Context, p Ping) (Pong, error) {
 	pong := w.tracker.ReceivePing(p)
 	pong.Busy = w.load.estimate(w.cfg.Clock.Now())
 	pong.DiskWait = w.cfg.DiskWait()
-	pong.Lag = w.lags.receivePing(p)
+	pong.Lag = w.lags.receivePing(p, w.cfg.Applied())
 	return pong, nil
 }
 
@@ -96,17 +98,6 @@ func (w *Watch) Lags(id string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.lags.replicas[id].lag != 0
-}
-
-// judgeLags lets a leader judge the other replicas, and returns the verdict on this server's. w.mu is held.
-func (w *Watch) judgeLags(f Facts) Lag {
-	if f.Leader == w.cfg.Self {
-		w.lags.beginRound(f)
-		w.ownLag = 0
-	} else {
-		w.lags = lagTable{}
-	}
-	return w.ownLag
 }
 
 // Run plays rounds until ctx ends, and then waits for its goroutines.
@@ -120,7 +111,12 @@ func (w *Watch) Run(ctx context.Context) {
 		w.load.beginRound(now, w.cfg.Round, facts.Traffic)
 		facts.Busy = w.load.estimate(now)
 		status := w.tracker.BeginRound(facts)
-		status.Lag = w.judgeLags(facts)
+		leads := facts.Leader == w.cfg.Self
+		w.lags.beginRound(facts, leads)
+		if leads {
+			w.ownLag = 0
+		}
+		status.Lag = w.ownLag
 		ping, recipients := w.tracker.NextPing()
 		w.mu.Unlock()
 		w.publish(status)
@@ -162,6 +158,7 @@ func (w *Watch) publish(now Status) {
 func (w *Watch) sendPing(ctx context.Context, to string, ping Ping) {
 	ctx, cancel := context.WithTimeout(ctx, PatienceRounds*w.cfg.Round)
 	defer cancel()
+	ping.Applied = w.cfg.Applied()
 	began := w.cfg.Clock.Now()
 	pong, err := w.cfg.Ping(ctx, to, ping)
 	if err != nil {
