@@ -129,7 +129,8 @@ func (t *Tracker) judgeOwnLinks(status *Status) {
 // majority. A link is late if it has had the given number of late pings, one of them within the given rounds.
 func (t *Tracker) isLateForMajority(pings, within int) bool {
 	isGood := func(id string) bool { return !t.links[id].isStillLate(pings, within) }
-	return !isGood(t.leader) && !t.formsMajority(isGood)
+	knowsVoters := len(t.facts.Voters) > 0 // a new server learns them from its snapshot
+	return knowsVoters && !isGood(t.leader) && !t.formsMajority(isGood)
 }
 
 // FindsLate reports whether the follower with the given id is late by rule 4, as this server sees it: its link is as bad
