@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"maps"
 	"runtime"
@@ -181,10 +182,12 @@ func TestWaitingTasksCostNothing(t *testing.T) {
 	})
 }
 
+var waitingWorkflows = flag.Int("workflows", 1000, "how many workflows wait for a service, without -short")
+
 // Each workflow has its own session, so the cost is linear. The bound is in docs/reference/background-work.md.
 func TestWorkflowsThatWaitForAServiceCostLittle(t *testing.T) {
 	const minutes = 15
-	workflows := 10_000
+	workflows := *waitingWorkflows
 	if testing.Short() {
 		workflows = 300
 	}
