@@ -100,7 +100,7 @@ var regressions = []Mutant{
 		Edits: []Edit{
 			{
 				"internal/raft/contact/contact.go",
-				"CutOff: t.strikes >= strikesMax || t.starvedRounds >= starvedRoundsMax}",
+				"CutOff: t.hasStruckOut() || t.starvedRounds >= starvedRoundsMax}",
 				"CutOff: false}",
 			},
 		},

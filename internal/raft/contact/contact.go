@@ -35,6 +35,9 @@ const (
 	recentRounds = 2
 	// strikesMax is for how many further rounds a fault must last before a server acts on it.
 	strikesMax = 4
+	// strikesMaxForOneLink replaces strikesMax for a follower that has lost only the leader. A leader that loses packets
+	// looks like that at first, so the other voters get the time to find it late.
+	strikesMaxForOneLink = 10
 	// PatienceRounds is how many rounds a direction may be silent.
 	PatienceRounds = recentRounds + strikesMax
 	// starvedRoundsMax is for how many rounds a follower may lack committed entries without receiving any. It is as long
@@ -175,7 +178,8 @@ type Tracker struct {
 	quorumRound, promptRound int
 	awaitsEntries            bool // the leader has further entries, and none arrived in the last round
 	onProbation              bool // this server is cut off by rule 4
-	wasCutOff                bool // by any rule, in the last round
+	// unprovenRounds is for how long a late ping can still prolong a cut-off by rule 2.
+	unprovenRounds int
 
 	logGrows    bool // several entries arrived in the last round
 	compared    bool // the result of comparesLinks at the last ping
@@ -313,7 +317,7 @@ func (t *Tracker) judgeLeader() Status {
 	t.starvedRounds = 0
 	t.awaitsEntries = false
 	t.onProbation = false
-	t.wasCutOff = false
+	t.unprovenRounds = 0
 	t.strikes = 0
 	if t.quorumTerm() != 0 {
 		t.lastQuorumTerm = t.facts.Term
@@ -340,7 +344,7 @@ func (t *Tracker) judgeFollower(hasStored bool) Status {
 		t.lostRounds++
 		t.assignBlame()
 	}
-	status := Status{HasMajority: t.hasMajority(), CutOff: t.strikes >= strikesMax || t.starvedRounds >= starvedRoundsMax}
+	status := Status{HasMajority: t.hasMajority(), CutOff: t.hasStruckOut() || t.starvedRounds >= starvedRoundsMax}
 	switch {
 	case t.lostRounds >= strikesMax && t.hearsLeader():
 		status.Loss = LostOutbound
@@ -351,6 +355,13 @@ func (t *Tracker) judgeFollower(hasStored bool) Status {
 	}
 	t.judgeOwnLinks(&status)
 	return status
+}
+
+func (t *Tracker) hasStruckOut() bool {
+	if t.hasMajority() && t.unprovenRounds == 0 {
+		return t.strikes >= strikesMaxForOneLink
+	}
+	return t.strikes >= strikesMax
 }
 
 // assignBlame adds a strike if this follower's lost link is its own fault, by rule 2.

@@ -120,7 +120,7 @@ func TestVerdicts(t *testing.T) {
 			if got := c.verdict(); got != noVerdict {
 				t.Errorf("too early: %s", got)
 			}
-			c.play(recentRounds + 1)
+			c.play(recentRounds + 1 + strikesMaxForOneLink - strikesMax)
 			for range 3 * PatienceRounds {
 				if got := c.verdict(); got != tc.want {
 					t.Fatalf("%s, want %s", got, tc.want)
@@ -133,6 +133,17 @@ func TestVerdicts(t *testing.T) {
 				t.Errorf("after the repair: %s", got)
 			}
 		})
+	}
+}
+
+func TestLossOfOneLinkHasMorePatience(t *testing.T) {
+	for want, blocked := range map[string][]string{noVerdict: {"a>b"}, "cut off [b], accusers []": {"a>b", "c>b"}} {
+		c := newCell("abc")
+		c.blocked = blocked
+		c.play(PatienceRounds + 1)
+		if got := c.verdict(); got != want {
+			t.Errorf("with %v: %s, want %s", blocked, got, want)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package contact
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -47,7 +48,7 @@ func (t *Tracker) leaderLink() link { return t.links[t.leader].since(t.round - t
 
 // hasDoubts reports whether this follower has a reason of its own to compare its leader with the other voters.
 func (t *Tracker) hasDoubts() bool {
-	return t.awaitsEntries || t.leaderLink().lateIn(historyRounds) > 0
+	return t.awaitsEntries || t.lostRounds > 0 && t.round > t.electedRound || t.leaderLink().lateIn(historyRounds) > 0
 }
 
 // comparesLinks reports whether this server has doubts, or has been pinged by a server that has.
@@ -58,7 +59,7 @@ func (t *Tracker) comparesLinks() bool { return t.hasDoubts() || len(t.doubts) >
 func (t *Tracker) padIfDue(ping *Ping) {
 	compares := t.comparesLinks()
 	isDue := t.round-t.paddedRound >= padEveryRounds && (compares || t.logGrows)
-	if isDue || compares && (!t.compared || t.strikes >= strikesMax) {
+	if isDue || compares && (!t.compared || t.unprovenRounds > 0) {
 		ping.Padding = padding
 		t.paddedRound = t.round
 	}
@@ -112,16 +113,19 @@ func (t *Tracker) judgeOwnLinks(status *Status) {
 	case sincePrompt > 2*historyRounds || !t.links[t.leader].isStillLate(1, probationRounds):
 		t.onProbation = false
 	}
-	// One response does not end a cut-off, because a lossy link has some too.
-	isUnproven := t.wasCutOff && t.round-t.promptRound <= strikesMax && t.links[t.leader].isStillLate(1, strikesMax)
-	if t.onProbation || isUnproven {
-		status.CutOff = true
-		status.HasMajority = false
-		if status.Loss == 0 {
-			status.Loss = LostPromptness
-		}
+	switch {
+	case status.CutOff:
+		t.unprovenRounds = historyRounds
+	case t.unprovenRounds > 0 && t.links[t.leader].isStillLate(1, strikesMax):
+		t.unprovenRounds-- // one response is no repair, because a lossy link has some too
+	default:
+		t.unprovenRounds = 0
 	}
-	t.wasCutOff = status.CutOff
+	if t.onProbation || t.unprovenRounds > 0 {
+		status.CutOff = true
+		status.Loss = cmp.Or(status.Loss, LostPromptness)
+	}
+	status.HasMajority = status.HasMajority && !t.onProbation
 	status.Slow = !status.CutOff && sincePrompt <= strikesMax && t.isLateForMajority(reportFrom, historyRounds/2)
 }
 
