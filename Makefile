@@ -107,7 +107,7 @@ race: ## the worker, the client and their connections under the race detector
 # These suites often leave a processor idle. They run one at a time.
 WAITING = test-python-quick test-sdk check-web test-all race
 # These, and the package of the simulation, have no deadlines in real time. They run beside WAITING at a low priority.
-COMPUTING = vet build-windows fmt-check $(LINT) check-sim
+COMPUTING = vet fmt-check $(LINT) check-sim
 
 # With -o, make does not build again what an earlier step has built; test-sdk builds the SDK.
 .PHONY: check
@@ -153,12 +153,9 @@ race-others: ## the race detector on the packages that make race leaves out, if 
 vet: ## go vet in all modules
 	@set -e; for m in $(MODULES); do (cd $$m && $(GO) vet $(FEWER_GCS) ./...); done
 
-.PHONY: build-windows
-build-windows: ## compile the Go clients for Windows
-	GOOS=windows $(GO) build $(FEWER_GCS) . ./admin ./backend
-
 .PHONY: lint
-lint: ## staticcheck in all modules, and go vet for macOS
+lint: ## staticcheck in all modules, go vet for macOS, and a build of the Go clients for Windows
+	GOOS=windows $(GO) build $(FEWER_GCS) . ./admin ./backend
 	GOOS=darwin $(GO) vet ./...
 	cd tools && $(GO) build -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
 	@set -e; for m in $(MODULES); do (cd $$m && "$(CURDIR)/bin/staticcheck" ./...); done
