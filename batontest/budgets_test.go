@@ -12,7 +12,7 @@ var budgets = map[string]work{
 	"step": {logBytes: 231, allocations: 94.6, rowOperations: 15.5, pebbleReads: 0},
 	"wait": {logBytes: 463, allocations: 179.3, rowOperations: 29.9, pebbleReads: 0},
 	// The query that wakes a session also restarts its TTL.
-	"wake": {logBytes: 138, allocations: 104.4, rowOperations: 19.8, pebbleReads: 2.3},
+	"wake": {logBytes: 108, allocations: 86, rowOperations: 17.7, pebbleReads: 2.3},
 	// The owner answers a query under its lease.
 	"query": {logBytes: 0, allocations: 0, rowOperations: 0, pebbleReads: 0},
 	// Whether a move or a drain reads pebble depends on the random ids of the migrations.

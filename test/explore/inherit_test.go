@@ -70,7 +70,8 @@ func (b *book) resume(n uint32, attach cmd) slot {
 // resume lets a client go on with its inherited attachment, and reports whether it may.
 func (w *world) resume(s *state, i uint8, o op) bool {
 	n := &s.n[i]
-	if w.inherits == 0 || !w.trustsReplica(s, i) || o.epoch <= n.givenUp || n.act != 0 && w.row(n).epoch != o.epoch {
+	isCurrent := w.trustsReplica(s, i, "the replica has the last result")
+	if w.inherits == 0 || !isCurrent || o.epoch <= n.givenUp || n.act != 0 && w.row(n).epoch != o.epoch {
 		return false
 	}
 	n.grp = w.b.resume(n.view, cmd{kind: kAttach, node: i, inc: n.inc, epoch: o.epoch, client: o.client})

@@ -15,7 +15,7 @@ var rules = []scope{
 	{without: "the exit comes before its proof", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", cuts: 1, proofs: 1},
 	{without: "a proof is of one incarnation", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", crashes: 1, proofs: 1},
 	{without: "the replica has the last result", nodes: 2, clients: 1, plan: "wr", fences: 1, cuts: 1, inherits: 1},
-	{without: "the replica has the last result, for a Claim", nodes: 2, clients: 1, plan: "w", gone: 1},
+	{without: "a local Claim needs the last result", nodes: 2, clients: 1, plan: "w", gone: 1},
 	{without: "absent clients are detached", nodes: 2, clients: 1, fences: 1, gone: 1, inherits: 1},
 }
 
