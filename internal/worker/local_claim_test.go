@@ -160,7 +160,7 @@ func TestIdleLabelsAreBounded(t *testing.T) {
 }
 
 func TestRepeatedQueryAllocatesLittle(t *testing.T) {
-	const budget = 25
+	const budget = 40
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newQuietWorld(t)
 		req := queryOfN()

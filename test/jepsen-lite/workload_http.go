@@ -66,9 +66,10 @@ type httpLoad struct {
 
 // journal is one session under load.
 type journal struct {
-	load   *httpLoad
-	id     string
-	reader eventReader
+	load    *httpLoad
+	id      string
+	reader  eventReader
+	isQuiet bool
 
 	mu        sync.Mutex
 	completed []completedCall
@@ -128,12 +129,12 @@ func (h *httpLoad) run(ctx context.Context) {
 	wg.Wait()
 }
 
-// liveJournals returns the journals that are under load.
+// liveJournals returns the journals that are under load. It omits the quiet ones, which a call over HTTP would keep active.
 func (h *httpLoad) liveJournals() []*journal {
 	h.journalsMu.Lock()
 	all := slices.Clone(h.journals)
 	h.journalsMu.Unlock()
-	return slices.DeleteFunc(all, func(j *journal) bool { return !h.isLive(j.id) })
+	return slices.DeleteFunc(all, func(j *journal) bool { return j.isQuiet || !h.isLive(j.id) })
 }
 
 func forkRand(rng *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(rng.Uint64(), rng.Uint64())) }

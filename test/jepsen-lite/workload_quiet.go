@@ -32,6 +32,7 @@ func (h *httpLoad) runQuietJournal(ctx context.Context, id string, rng *rand.Ran
 	}
 	leave(s)
 	j := h.newJournal(id, rng)
+	j.isQuiet = true
 	h.addJournal(j)
 	defer h.setLive(id, false)
 	for client := h.number(); ctx.Err() == nil && j.visit(client, history.Incr, s.Secret(), rng); {
