@@ -27,7 +27,6 @@ var sessionMutants = []Mutant{
 		Fault:     "an owner activates a session from a replica that lacks its last write",
 		Package:   "test/sim",
 		Test:      "TestQueryAtAnOwnerWhoseReplicaLags",
-		Nemesis:   "disk-stall",
 		Edits: []Edit{
 			{"internal/worker/local_claim.go", "if w.lastResults.areIn(st, s.id) && !mayHaveExpired(", "if !mayHaveExpired("},
 		},
