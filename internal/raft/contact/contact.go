@@ -334,7 +334,8 @@ func (t *Tracker) judgeFollower(hasStored bool) Status {
 	switch {
 	case hasStored || responds && t.facts.LastIndex >= fromLeader.message.Commit:
 		t.starvedRounds = 0
-	case responds && !t.facts.DiskBusy:
+	case t.facts.DiskBusy:
+	case responds || t.starvedRounds > 0 && t.reportedQuorumTerm() != 0: // what stops entries may stop padded responses too
 		t.starvedRounds++
 	}
 	if t.hearsLeader() && responds {
