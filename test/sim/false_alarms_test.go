@@ -20,15 +20,16 @@ func TestNoFalseAlarm(t *testing.T) {
 	for _, c := range []struct {
 		name, profile string
 		endure        func(*stage)
-		// alarmsMax bounds the elections, and the fences. Random loss now and then looks like a lost machine.
-		alarmsMax uint64
+		// Random loss now and then looks like a lost machine, and lets a lease expire.
+		electionsMax, fencesMax uint64
 	}{
-		{"rough", "lan", (*stage).endureRoughRun, 2},
-		{"overload", "lan", (*stage).endureOverload, 0},
-		{"snapshot", "lan", (*stage).endureSnapshotTransfer, 0},
-		{"loss10", "lan", func(s *stage) { s.endureEqualLoss(0.1) }, 2},
-		{"far-leader", "wan", func(s *stage) { s.endureDistance(s.leader()) }, 0},
-		{"far-follower", "wan", func(s *stage) { s.endureDistance(s.followers()[0]) }, 0},
+		{"rough", "lan", (*stage).endureRoughRun, 2, 2},
+		{"overload", "lan", (*stage).endureOverload, 0, 0},
+		{"snapshot", "lan", (*stage).endureSnapshotTransfer, 0, 0},
+		{"loss10", "lan", func(s *stage) { s.endureEqualLoss(0.1) }, 2, 2},
+		{"loss20", "lan", func(s *stage) { s.endureEqualLoss(0.2) }, 2, 8},
+		{"far-leader", "wan", func(s *stage) { s.endureDistance(s.leader()) }, 0, 0},
+		{"far-follower", "wan", func(s *stage) { s.endureDistance(s.followers()[0]) }, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := lightLAN
@@ -46,8 +47,8 @@ func TestNoFalseAlarm(t *testing.T) {
 				after := s.status()
 				elections, fences := after.Term-before.Term, after.Detection.Fences-before.Detection.Fences
 				t.Logf("%d elections, %d fences", elections, fences)
-				if max(elections, fences) > c.alarmsMax {
-					s.t.Errorf("want at most %d of each", c.alarmsMax)
+				if elections > c.electionsMax || fences > c.fencesMax {
+					s.t.Errorf("want at most %d elections and %d fences", c.electionsMax, c.fencesMax)
 				}
 			})
 		})

@@ -68,16 +68,18 @@ func (l link) isOftenLate(n int) bool {
 	return l.lateIn(n) == n || l.lateIn(historyRounds)-max(waiting-1, 0) >= n
 }
 
-// isPrompterThan reports whether l is so much better than other that chance is no likely reason.
+// isPrompterThan reports whether l is so much better than other that chance is no likely reason. If all links lose
+// packets, each connection stalls now and then, for seconds. So a link that is often late itself is only better than one
+// that has been silent for the whole history.
 func (l link) isPrompterThan(other link) bool {
 	const (
-		streak = 4 // rounds
+		streak = 3 // rounds
 		factor = 8
 	)
-	isAlwaysLate := other.lateIn(streak) == streak
-	if isAlwaysLate && other.answeredIn(streak) == 0 && l.answeredIn(streak) >= streak/2 {
-		return true
+	if other.lateIn(historyRounds) == historyRounds && other.answeredIn(historyRounds) == 0 {
+		return l.answeredIn(streak) > 0
 	}
-	// A server pings the other voters only after a late ping, so their streak is one round shorter.
-	return l.promptIn(streak-1) == streak-1 && (isAlwaysLate || factor*l.lateIn(historyRounds) <= other.lateIn(historyRounds))
+	const half = historyRounds / 2 // before it, l may have had a fault that is over
+	isAlwaysBetter := l.lateIn(half) == 0 && other.lateIn(half) == half
+	return l.promptIn(streak) == streak && (isAlwaysBetter || factor*l.lateIn(historyRounds) <= other.lateIn(historyRounds))
 }

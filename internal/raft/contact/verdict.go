@@ -55,10 +55,12 @@ func (t *Tracker) hasDoubts() bool {
 func (t *Tracker) comparesLinks() bool { return t.hasDoubts() || len(t.doubts) > 0 }
 
 // padIfDue pads ping now and then, unless the cell is idle and nobody has doubts. A server that is cut off pads each
-// ping, so that a new connection does not look like a repair.
+// ping, so that a new connection does not look like a repair. Without a prompt majority there is no verdict to reach,
+// and further packets would only make lossy connections stall more often.
 func (t *Tracker) padIfDue(ping *Ping) {
 	compares := t.comparesLinks()
-	isDue := t.round-t.paddedRound >= padEveryRounds && (compares || t.logGrows)
+	canJudge := t.formsMajority(func(id string) bool { return !t.links[id].isStillLate(1, historyRounds) })
+	isDue := t.round-t.paddedRound >= padEveryRounds && (compares || t.logGrows) && canJudge
 	if isDue || compares && (!t.compared || t.unprovenRounds > 0) {
 		ping.Padding = padding
 		t.paddedRound = t.round
@@ -78,7 +80,8 @@ func (t *Tracker) isPrompterThanLeader(id string) bool {
 // consents reports whether this server would help to replace the leader. Its own link with the leader may be good, if
 // those of too many other voters are not.
 func (t *Tracker) consents() bool {
-	return t.leader != t.self && (t.distrustsLeader() || t.round-t.quorumRound > recentRounds)
+	admitsNoQuorum := t.leaderLink().lateIn(recentRounds) == 0 && t.round-t.quorumRound > recentRounds
+	return t.leader != t.self && (t.distrustsLeader() || admitsNoQuorum)
 }
 
 // findsLeaderLate reports whether this voter asks to replace its leader, by rule 3.
