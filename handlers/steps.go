@@ -22,7 +22,7 @@ import (
 //
 // name has 1 to 256 bytes, and differs from the names of the task's other steps and waits. The result is stored as JSON
 // of up to 1008 KiB, and the task gets what that JSON decodes to. If the recorded result does not decode to a T, or has
-// a field that is not empty and that T does not declare, the task is held.
+// a field that is not null and that T does not declare, the task is held.
 //
 // run is called at least once. Pass the idempotency key, which is the same in all attempts of the step, to other
 // systems. The task's backoff and timeout apply to each step. A step is retried until it succeeds or has a final error:

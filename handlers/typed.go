@@ -9,7 +9,7 @@ import (
 )
 
 // Handle is [Mux.Handle] for a typed method. A request that does not decode fails with
-// [baton.CodeBadPayload], and h does not run. A message or a [Commit] with a field that is not empty, and that Req does
+// [baton.CodeBadPayload], and h does not run. A message or a [Commit] with a field that is not null, and that Req does
 // not declare, waits for a build that declares it, and then becomes failed work.
 func Handle[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res], h func(tx *Tx, req Req) (Res, error)) {
 	mux.Handle(m.Name(), untypedHandler(m, h))
@@ -96,7 +96,7 @@ func (k TypedKey[T]) Lookup(r Source) (v T, ok bool, err error) {
 //
 // With JSON, Set keeps the stored fields that T does not declare, at any depth, so that an older build does not erase the
 // fields of a newer one. Such a field stays under the same field names and map keys, and is removed with its object. Set
-// fails with CodeBadPayload if the field is not empty, and is in an element of a slice that may have been changed. To drop
+// fails with CodeBadPayload if the field is not null, and is in an element of a slice that may have been changed. To drop
 // unknown fields, first Set nil through a key of the type any, or call Set in the hook of [Mux.SetStateVersion].
 func (k TypedKey[T]) Set(tx *Tx, v T) error {
 	readStored := func() (stored []byte, _ error) {

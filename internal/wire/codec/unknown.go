@@ -20,7 +20,7 @@ import (
 //   - An unknown field stays in the object with the same path of field names and map keys, and is removed with it.
 //   - An element of a slice has no name, so it keeps its unknown fields if it is unchanged, at whatever index.
 //   - EncodeOver fails with BAD_PAYLOAD if it cannot tell what has become of an element, unless the element's unknown
-//     fields are empty.
+//     fields are null.
 //
 // readStored returns the stored value, or nil if there is none. It is called only if T can have unknown fields.
 func EncodeOver[T any](c Codec, v T, readStored func() ([]byte, error), role, name string) ([]byte, error) {
@@ -60,7 +60,7 @@ func DecodeAll[T any](c Codec, data []byte, role, name string) (T, error) {
 	return Decode[T](c, data, role, name)
 }
 
-// CheckFields fails with BAD_PAYLOAD if the codec is JSON, and data has a field that is not empty and that the type t
+// CheckFields fails with BAD_PAYLOAD if the codec is JSON, and data has a field that is not null and that the type t
 // does not know. It accepts data that does not decode at all.
 func CheckFields(c Codec, data []byte, t reflect.Type, role, name string) error {
 	if c != (JSON{}) {
@@ -77,7 +77,7 @@ func CheckFields(c Codec, data []byte, t reflect.Type, role, name string) error 
 type unknown struct {
 	stored json.RawMessage
 	known  json.RawMessage // stored, after the type has decoded and encoded it
-	// example is the quoted name of one unknown field that is not empty, at any depth. It is "" if all are empty.
+	// example is the quoted name of one unknown field that is not null, at any depth. It is "" if all are null.
 	example string
 
 	fields  map[string]json.RawMessage // of an object: its own unknown fields
@@ -140,7 +140,7 @@ func (u *unknown) findInObject(stored map[string]json.RawMessage, s *shape) {
 		member := s.member([]byte(name))
 		if known[name] == nil && member == nil {
 			u.fields[name] = stored[name]
-			if !isEmpty(stored[name]) {
+			if string(stored[name]) != "null" { // to a pointer, even false and 0 differ from a missing field
 				u.example = strconv.Quote(name)
 			}
 		} else if inner := findUnknown(stored[storedName], known[name], orZero(member)); inner != nil {
@@ -148,13 +148,6 @@ func (u *unknown) findInObject(stored map[string]json.RawMessage, s *shape) {
 			u.example = cmp.Or(u.example, inner.example)
 		}
 	}
-}
-
-// isEmpty reports whether a JSON text is null, false, 0, "", [] or {}.
-func isEmpty(text json.RawMessage) bool {
-	var compact bytes.Buffer
-	_ = json.Compact(&compact, text)
-	return slices.Contains([]string{`null`, `false`, `0`, `""`, `[]`, `{}`}, compact.String())
 }
 
 func (u *unknown) findInArray(stored []json.RawMessage, elem *shape) {

@@ -127,8 +127,8 @@ func TestUnknownFields(t *testing.T) {
 		{write(overwrite([]byte(`[{"ID":1,"x":1},{"ID":1,"x":2}]`), []part{{ID: 1}, {}, {ID: 1}})), `[{"ID":1,"x":1},{"ID":0},{"ID":1,"x":2}]`},
 		{write(overwrite([]byte(`[{"ID":1,"x":1},{"ID":1}]`), []part{{ID: 1}})), `[0] may have been changed`},
 		{write(overwrite([]byte(`[{"ID":1,"x":1},{"ID":1,"x":1}]`), []part{{ID: 1}})), `[{"ID":1,"x":1}]`},
-		{write(overwrite([]byte(`[{"ID":1,"a":null,"b":false,"c":0,"d":"","e":[ ],"f":{}}]`), []part{{ID: 2}})), `[{"ID":2}]`},
-		{write(overwrite([]byte(`[{"ID":1,"a":" ","b":0}]`), []part{{ID: 2}})), `the unknown field "a"`},
+		{write(overwrite([]byte(`[{"ID":1,"a": null }]`), []part{{ID: 2}})), `[{"ID":2}]`},
+		{write(overwrite([]byte(`[{"ID":1,"a":false,"b":null}]`), []part{{ID: 2}})), `the unknown field "a"`},
 		{write(overwrite([]byte(`{"ID":1,"x":false}`), part{ID: 2})), `{"ID":2,"x":false}`},
 		{write(overwrite([]byte(`[{"ID":1,"x":1}]`), []part(nil))), `null<nil>`},
 		{write(overwrite([]byte(`{"N":1,"Part":{"ID":1,"x":1}}`), sparse{N: 1})), `{"N":1}`},
@@ -143,13 +143,13 @@ func TestUnknownFields(t *testing.T) {
 	}
 }
 
-func TestDecodeAllOverlooksOnlyEmptyFields(t *testing.T) {
+func TestDecodeAllOverlooksOnlyNullFields(t *testing.T) {
 	for data, want := range map[string]string{
 		`{"name":"a","Main":{"COUNT":1},"ByName":{"x":{}}}`: "<nil>",
-		`{"x":"","Parts":[{"x":0}]}`:                        "<nil>",
-		`{"x":1,"y":0}`:                                     `the field "x"`,
+		`{"x":null,"Parts":[{"x":null}]}`:                   "<nil>",
+		`{"x":0,"y":null}`:                                  `the field "x"`,
 		`{"Parts":[{"x":true},{"y":null}]}`:                 `the field "x"`,
-		`{"ByName":{"a":{"x":[0]},"b":{"y":0}}}`:            `the field "x"`,
+		`{"ByName":{"a":{"x":[]},"b":{"y":null}}}`:          `the field "x"`,
 	} {
 		if _, err := codec.DecodeAll[order[part]](codec.JSON{}, []byte(data), "result", "k"); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", data, err, want)
