@@ -1,6 +1,9 @@
 package contact
 
-import "math/bits"
+import (
+	"math/bits"
+	"time"
+)
 
 // Lag is the leader's verdict on a server's replica. The zero value means that the replica keeps up.
 type Lag uint8
@@ -29,6 +32,8 @@ type replica struct {
 	late uint16
 	age  int // of the last ping, in rounds
 	lag  Lag
+
+	applied uint64 // at the last ping
 }
 
 func (r replica) isPrompt() bool     { return r.late == 0 }
@@ -38,6 +43,7 @@ func (r replica) hasRecovered() bool { return uint8(r.late) == 0 }
 // lagTable lets a leader find the replicas that lag, whether their disks, processors or links are the cause. A verdict
 // needs a majority of prompt voters, so if all servers are slow alike, none lags.
 type lagTable struct {
+	round    time.Duration
 	facts    Facts
 	replicas map[string]replica // by id; nil unless this server leads
 }
@@ -66,12 +72,19 @@ func (t *lagTable) receivePing(p Ping, applied uint64) Lag {
 		return 0
 	}
 	r := t.replicas[p.From]
+	if p.Applied < r.applied { // the server has restarted
+		r = replica{}
+	}
+	r.applied = p.Applied
 	r.age = 0
 	copy(r.due[1:], r.due[:])
 	r.due[0] = applied
 	r.late <<= 1
-	if p.Applied < r.due[latePings] {
+	syncPings := int(2 * t.facts.SyncTime / t.round) // a disk like the leader's keeps a replica up to two syncs behind
+	if p.Applied < r.due[min(latePings+syncPings, farPings)] {
 		r.late |= 1
+	} else {
+		r.lag = min(r.lag, Behind) // a replica that has caught up costs no sessions
 	}
 	switch {
 	case r.hasRecovered() || !t.formsMajority(replica.isSeldomLate):

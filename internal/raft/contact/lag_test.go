@@ -3,6 +3,7 @@ package contact
 import (
 	"slices"
 	"testing"
+	"time"
 )
 
 func TestVerdictsOnLag(t *testing.T) {
@@ -28,7 +29,7 @@ func TestVerdictsOnLag(t *testing.T) {
 			{1, [3]uint64{}, [3]Lag{}},
 		},
 	} {
-		var table lagTable
+		table := lagTable{round: time.Second}
 		facts := Facts{Leader: "a", Voters: []string{"a", "b", "c"}}
 		applied := uint64(100)
 		others := []string{"b", "c", "d"}
@@ -45,6 +46,24 @@ func TestVerdictsOnLag(t *testing.T) {
 					t.Errorf("%s, phase %d: %s has the verdict %d, want %d", name, n, id, got, p.want[i])
 				}
 			}
+		}
+	}
+}
+
+func TestVerdictOnLagDoesNotOutlastItsCause(t *testing.T) {
+	const stuckAt, end = 5, 100
+	for name, c := range map[string]struct {
+		applied uint64
+		want    Lag
+	}{"stuck": {stuckAt, FarBehind}, "caught up": {end, Behind}, "restarted": {0, 0}} {
+		table := lagTable{round: time.Second}
+		for index := range uint64(end) {
+			table.beginRound(Facts{Leader: "a", Voters: []string{"a", "b", "c"}}, true)
+			table.receivePing(Ping{From: "b", Applied: index}, index)
+			table.receivePing(Ping{From: "c", Applied: min(index, stuckAt)}, index)
+		}
+		if got := table.receivePing(Ping{From: "c", Applied: c.applied}, end); got != c.want {
+			t.Errorf("%s: got the verdict %d, want %d", name, got, c.want)
 		}
 	}
 }

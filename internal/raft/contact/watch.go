@@ -48,7 +48,7 @@ type Watch struct {
 
 // NewWatch returns a Watch that finds no loss until Run has been called.
 func NewWatch(cfg Config) *Watch {
-	w := &Watch{cfg: cfg, tracker: NewTracker(cfg.Self, cfg.Round)}
+	w := &Watch{cfg: cfg, tracker: NewTracker(cfg.Self, cfg.Round), lags: lagTable{round: cfg.Round}}
 	w.status.Store(&Status{})
 	w.load.due = cfg.Clock.Now() + cfg.Round
 	w.inContact, w.endInContact = context.WithCancel(context.Background())
