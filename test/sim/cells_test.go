@@ -177,7 +177,12 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 }
 
 // TestCellsGrowAndShrinkUnnoticed: without faults no call fails, and no live state is lost.
-func TestCellsGrowAndShrinkUnnoticed(t *testing.T) { growAndShrink(t, 1, false) }
+func TestCellsGrowAndShrinkUnnoticed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("make sim-others runs it")
+	}
+	growAndShrink(t, 1, false)
+}
 
 // TestCellsGrowAndShrink: no promise breaks while leaders, sources and targets crash and cells are partitioned.
 func TestCellsGrowAndShrink(t *testing.T) {

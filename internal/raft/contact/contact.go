@@ -50,6 +50,8 @@ type Ping struct {
 	From string `json:"from"`
 	// Applied is the index of the last entry in the sender's replica.
 	Applied uint64 `json:"applied,omitempty"`
+	// IsNew is true in the first rounds of the sender's process, which inherits no verdict on its replica.
+	IsNew bool `json:"is_new,omitempty"`
 	// Hears is the id of the leader whose messages reach the sender, or empty.
 	Hears string `json:"hears,omitempty"`
 	// Doubts is true if the sender's leader has been late. The recipient then compares its links too.
@@ -285,7 +287,7 @@ func dropOld[T any](messages map[string]received[T], oldest int) {
 
 // NextPing returns the ping of this round, and the ids of its recipients.
 func (t *Tracker) NextPing() (ping Ping, to []string) {
-	ping = Ping{From: t.self, Doubts: t.hasDoubts(), Distrusts: t.distrustsLeader(), round: t.round}
+	ping = Ping{From: t.self, IsNew: t.round <= PatienceRounds, Doubts: t.hasDoubts(), Distrusts: t.distrustsLeader(), round: t.round}
 	t.padIfDue(&ping)
 	if t.consents() {
 		ping.ConsentTerm = t.facts.Term

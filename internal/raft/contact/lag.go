@@ -32,8 +32,6 @@ type replica struct {
 	late uint16
 	age  int // of the last ping, in rounds
 	lag  Lag
-
-	applied uint64 // at the last ping
 }
 
 func (r replica) isPrompt() bool     { return r.late == 0 }
@@ -72,10 +70,9 @@ func (t *lagTable) receivePing(p Ping, applied uint64) Lag {
 		return 0
 	}
 	r := t.replicas[p.From]
-	if p.Applied < r.applied { // the server has restarted
+	if p.IsNew {
 		r = replica{}
 	}
-	r.applied = p.Applied
 	r.age = 0
 	copy(r.due[1:], r.due[:])
 	r.due[0] = applied
@@ -83,8 +80,6 @@ func (t *lagTable) receivePing(p Ping, applied uint64) Lag {
 	syncPings := int(2 * t.facts.SyncTime / t.round) // a disk like the leader's keeps a replica up to two syncs behind
 	if p.Applied < r.due[min(latePings+syncPings, farPings)] {
 		r.late |= 1
-	} else {
-		r.lag = min(r.lag, Behind) // a replica that has caught up costs no sessions
 	}
 	switch {
 	case r.hasRecovered() || !t.formsMajority(replica.isSeldomLate):

@@ -50,20 +50,17 @@ func TestVerdictsOnLag(t *testing.T) {
 	}
 }
 
-func TestVerdictOnLagDoesNotOutlastItsCause(t *testing.T) {
-	const stuckAt, end = 5, 100
-	for name, c := range map[string]struct {
-		applied uint64
-		want    Lag
-	}{"stuck": {stuckAt, FarBehind}, "caught up": {end, Behind}, "restarted": {0, 0}} {
+func TestVerdictOnLagEndsWithARestart(t *testing.T) {
+	const end = 100
+	for isNew, want := range map[bool]Lag{false: FarBehind, true: 0} {
 		table := lagTable{round: time.Second}
 		for index := range uint64(end) {
 			table.beginRound(Facts{Leader: "a", Voters: []string{"a", "b", "c"}}, true)
 			table.receivePing(Ping{From: "b", Applied: index}, index)
-			table.receivePing(Ping{From: "c", Applied: min(index, stuckAt)}, index)
+			table.receivePing(Ping{From: "c"}, index)
 		}
-		if got := table.receivePing(Ping{From: "c", Applied: c.applied}, end); got != c.want {
-			t.Errorf("%s: got the verdict %d, want %d", name, got, c.want)
+		if got := table.receivePing(Ping{From: "c", Applied: end, IsNew: isNew}, end); got != want {
+			t.Errorf("new process %v: got the verdict %d, want %d", isNew, got, want)
 		}
 	}
 }
