@@ -31,7 +31,7 @@ async function compare(sdk, actions, baton) {
     const extra = baton.player.modelRequests - asked - (plain.player.modelRequests - askedPlain)
     assert.ok(extra <= baton.repeats - repeats, `the model was asked ${extra} times more than without Baton`)
   }
-  checkEffects(baton.player.effects, plain.player.effects)
+  checkEffects(baton.player, plain.player.effects)
   baton.reload()
   await baton.rest()
   assert.deepEqual(comparable(baton.chat.messages), comparable(plain.chat.messages), 'after a reload')
@@ -39,14 +39,24 @@ async function compare(sdk, actions, baton) {
   await checkRemoval(baton)
 }
 
-function checkEffects(effects, plainEffects) {
+function checkEffects({ effects, failed, actions }, plainEffects) {
   assert.deepEqual([...effects.keys()].sort(), [...plainEffects.keys()].sort())
   assert.deepEqual(
     [...effects].filter(([, keys]) => keys.size !== 1),
     [],
     'an effect has happened under several keys',
   )
-  assert.equal(new Set([...effects.values()].flatMap(keys => [...keys])).size, effects.size, 'two effects have one key')
+  // A key passes to a later call only if the tool has thrown, or its result was taken back.
+  const holders = new Map()
+  for (const [name, [key]] of effects) {
+    const former = holders.get(key)
+    holders.set(key, name)
+    if (!former) continue
+    const [[from, formerItem], [to, item]] = [former, name].map(effect => effect.split('/').map(Number))
+    const types = actions.slice(from + 1, to + 1).map(action => action.type)
+    const isPending = (failed.has(former) || types.includes('regenerate')) && !types.includes('clear')
+    assert.ok(item === formerItem && isPending, `the effects ${former} and ${name} have one key`)
+  }
 }
 
 /** Only the present messages can be read, and without them the session has nothing but the files that a crash has left for an hour. */

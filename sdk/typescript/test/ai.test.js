@@ -288,6 +288,46 @@ test("the model's repetition of a stopped call has its key, and no other call ha
   assert.deepEqual(firstUses, [0, 1, 0, 3, 4])
 })
 
+test('equal calls have one key until the chat has a result for it', async t => {
+  const order = { tool: 'look', input: { a: 1, b: 2 } }
+  const lastId = async c => (await c.messages()).at(-1).id
+  const regenerate = async (c, steps) => {
+    c.steps.push(...steps)
+    await c.session.call('regenerate', { id: await lastId(c), last: c.session.state.last })
+    await c.session.runTasks()
+  }
+  const again = (c, fields) => c.turn('again', [[order], ['b']], fields)
+  // Each route has the first use of each run's key: if the first run has returned, and if it has thrown.
+  const routes = {
+    'a new message': [again, '01', '00'],
+    'another order of fields': [c => c.turn('r', [[{ ...order, input: { b: 2, a: 1 } }], ['b']]), '01', '00'],
+    'another input': [c => c.turn('r', [[{ ...order, input: { a: 2 } }], ['b']]), '01', '01'],
+    'two in a step, and a third': [c => c.turn('r', [[order, order], [order], ['b']]), '0123', '0023'],
+    regenerate: [c => regenerate(c, [[order], [order], ['b']]), '002', '002'],
+    'regenerate, and a new message': [c => regenerate(c, [['b']]).then(() => again(c)), '00', '00'],
+    edit: [c => again(c, { replaces: 'q', last: 2 }), '01', '00'],
+    remove: [async c => c.session.call('remove', { ids: [await lastId(c)] }).then(() => again(c)), '01', '00'],
+    clear: [c => c.session.call('clear').then(() => again(c)), '01', '01'],
+  }
+  for (const [name, [route, ...expected]] of Object.entries(routes)) {
+    await t.test(name, async () => {
+      for (const [failures, firstUses] of expected.entries()) {
+        const c = startChat({ history: 1 })
+        c.execute = () => (c.runs.length > failures ? 'done' : Promise.reject(new Error('timed out')))
+        await c.turn('q', [[order], ['a']])
+        await route(c)
+        assert.equal(c.keys.map(key => c.keys.indexOf(key)).join(''), firstUses)
+      }
+    })
+  }
+  await t.test('the next step', async () => {
+    const c = startChat()
+    c.execute = () => (c.runs.length > 1 ? 'done' : Promise.reject(new Error('timed out')))
+    await c.turn('q', [[order], [order], [order], ['a']])
+    assert.deepEqual([c.keys[1], new Set(c.keys).size, c.session.state.pendingKeys], [c.keys[0], 2, []])
+  })
+})
+
 test('stopWhen sees the steps and the usage before a crash, also if the app has its own onStepStart', async () => {
   for (const own of [{}, { onStepStart() {} }]) {
     const usages = []

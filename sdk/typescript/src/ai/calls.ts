@@ -8,6 +8,8 @@ export interface OpenCall {
   id: string
   /** The index, among the answer's chunks, of the chunk that made this tool call. Unlike `id`, it is unique in the answer. */
   at: number
+  /** The idempotency key, if the model has made the call in this chat. */
+  key?: string | undefined
   byProvider?: boolean | undefined
   runsInPage?: boolean | undefined
   approvalId?: string | undefined
@@ -26,7 +28,16 @@ export function track(open: readonly OpenCall[], chunk: Chunk, at: number): read
     case 'reset-step':
       return chunk.open ?? open.filter(call => call.at < (chunk.to ?? 0))
     case 'tool-input-available':
-      return [...open, { id: chunk.toolCallId, at, byProvider: chunk.providerExecuted, runsInPage: chunk.runsInPage }]
+      return [
+        ...open,
+        {
+          id: chunk.toolCallId,
+          at,
+          key: chunk.idempotencyKey,
+          byProvider: chunk.providerExecuted,
+          runsInPage: chunk.runsInPage,
+        },
+      ]
     case 'tool-approval-request':
       return open.map(call =>
         call.id === chunk.toolCallId ? { ...call, approvalId: chunk.approvalId, approved: undefined } : call,
@@ -100,10 +111,8 @@ export function abandon(calls: readonly OpenCall[]): Chunk[] {
     )
 }
 
-export const interruptedText = 'The tool was interrupted. It may have taken effect.'
-
 function abandonedText(call: OpenCall): string {
-  if (call.started) return interruptedText
+  if (call.started) return 'The tool was interrupted. It may have taken effect.'
   if (waitsForResult(call)) return 'The tool has given no result. If it runs in the page, it may have taken effect.'
   return 'The tool has not run. Call it again if it is still needed.'
 }

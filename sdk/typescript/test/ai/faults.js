@@ -4,7 +4,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 export const faults = {
-  'a key is the id of its call': ['task/step-calls.js', 'key: randomUUID()', 'key: given'],
+  'a key is the id of its call': ['task/step-calls.js', 'this.#chooseKey(chunk)', 'given'],
   'a key differs in each attempt': [
     'task/answer.js',
     'key: keyOf(this.entry.id,',

@@ -88,6 +88,8 @@ export class Player {
   modelRequests = 0
   /** The keys under which each effect has happened. */
   effects = new Map()
+  /** The effects whose tools have thrown. */
+  failed = new Set()
 
   constructor(actions, keyOf) {
     this.actions = actions
@@ -131,6 +133,7 @@ export class Player {
         const execute = async ({ item, result, writes, name }, options) => {
           if (writes) writer.write({ type: 'data-progress', data: item })
           this.#effect(item, this.keyOf(options))
+          if (name === 'broken') this.failed.add(`${this.action}/${item}`)
           await point(`tool ${item}`)
           if (name === 'broken') throw new Error('out of order')
           return resultOf(result, item)

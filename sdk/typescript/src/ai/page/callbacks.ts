@@ -6,7 +6,7 @@ import type { Mirror } from './mirror.js'
 import type { Transcript } from './transcript.js'
 
 export interface Listeners<M extends UIMessage> extends Pick<ChatInit<M>, 'onData' | 'onError' | 'onFinish'> {
-  /** The AI SDK's `onToolCall`, with an `idempotencyKey` that is unique to the tool call, and the same in all tabs. */
+  /** The AI SDK's `onToolCall`, with an `idempotencyKey` like that of `idempotencyKeyOf`, which is the same in all tabs. */
   onToolCall?: (event: {
     toolCall: Parameters<ChatOnToolCallCallback<M>>[0]['toolCall'] & { idempotencyKey: string }
   }) => void | PromiseLike<void>

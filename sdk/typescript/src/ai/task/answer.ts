@@ -21,16 +21,7 @@ import { type ExecutionEnd, Pass, type Resumption } from './pass.js'
 import { approveInterrupted, readMessage, repeatCalls } from './prompt.js'
 import { findRawInputs, restoreInputs } from './raw-input.js'
 import { Recorder } from './recorder.js'
-import {
-  countRewinds,
-  endOpenParts,
-  findFinish,
-  findLostCalls,
-  keep,
-  type Kept,
-  ownChunks,
-  partsOfTools,
-} from './resume.js'
+import { countRewinds, endOpenParts, findFinish, keep, type Kept, ownChunks, partsOfTools } from './resume.js'
 import { StepBudget } from './steps.js'
 
 /**
@@ -171,7 +162,7 @@ async function runAttempt(
 ): Promise<string | null> {
   const { state, entry, saved, earlier } = material
   const emitted = task.attempt > 1 ? await readTail(task.output('answer'), saved.length) : []
-  const recorder = new Recorder(task, entry.number, saved, emitted)
+  const recorder = new Recorder(task, entry.number, saved, emitted, state.pendingKeys)
   const request = { session: task.session, identity, body: state.body ?? undefined, state, call: task.call }
   try {
     return await new Attempt(task, entry, earlier, recorder, request, options).run()
@@ -261,7 +252,6 @@ class Attempt {
       calls: open
         .filter(runs)
         .map(call => ({ ...call, key: keyOf(this.entry.id, call.at, this.recorder.chunks[call.at]!) })),
-      lost: await this.#readInputs(findLostCalls(this.recorder.chunks)),
       // The model could repeat an interrupted call in other words, and so with another key.
       mayAskModel: async () =>
         !this.#openCalls().some(call => call.started || isWaiting(call)) &&

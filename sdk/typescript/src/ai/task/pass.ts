@@ -1,6 +1,6 @@
 import type { LanguageModelUsage, ToolSet } from 'ai'
 import type { OpenCall } from '../calls.js'
-import { type CallChunk, type Chunk, throughJSON } from '../chunks.js'
+import { type Chunk, throughJSON } from '../chunks.js'
 import { BrokenResponseError, isNetworkError } from './failures.js'
 import { toRawInput } from './raw-input.js'
 import type { Recorder } from './recorder.js'
@@ -18,8 +18,6 @@ export interface Resumption {
    * or denies them before it calls the model. `key` is a call's idempotency key.
    */
   calls: readonly (OpenCall & { key: string })[]
-  /** The tool calls that a stop has interrupted, and that the model may repeat. */
-  lost: readonly CallChunk[]
   /** Reports whether the model should be called once the resumed tool calls have finished. */
   mayAskModel(): Promise<boolean>
   /**
@@ -91,7 +89,7 @@ export class Pass {
     private readonly recorder: Recorder,
     private readonly resumption: Resumption,
   ) {
-    this.#calls = new StepCalls(resumption.calls, resumption.lost)
+    this.#calls = new StepCalls(resumption.calls, () => recorder.pendingKeys)
     this.#isDecided = resumption.calls.length === 0
   }
 

@@ -1,7 +1,5 @@
 // Decides which chunks of earlier attempts are kept when an answer's task is retried.
-import { interruptedText } from '../calls.js'
-import { type CallChunk, type Chunk, isPreliminary, isResult, liveChunks, type Placed, rewindOf } from '../chunks.js'
-import type { HasFiles } from '../files.js'
+import { type Chunk, isPreliminary, isResult, liveChunks, type Placed, rewindOf } from '../chunks.js'
 
 /** Returns the chunks that the current task and the failed tasks that it retries have written, without the discarded ones. */
 export function ownChunks(chunks: readonly Chunk[]): Placed[] {
@@ -85,21 +83,6 @@ export function partsOfTools(kept: readonly Placed[]): string[] {
     .slice(first < 0 ? step.length : first)
     .filter(({ chunk }) => isAppended(chunk))
     .map(({ chunk }) => JSON.stringify(chunk))
-}
-
-/** Returns the answer's tool calls that have ended with an unknown effect, and that the model has not repeated yet. */
-export function findLostCalls(chunks: readonly Chunk[]): (CallChunk & HasFiles)[] {
-  const calls = new Map<string, CallChunk>()
-  let lost: CallChunk[] = []
-  for (const { chunk } of liveChunks(chunks)) {
-    if (chunk.type === 'tool-input-available') {
-      calls.set(chunk.toolCallId, chunk)
-      lost = lost.filter(call => call.idempotencyKey !== chunk.idempotencyKey)
-    } else if (chunk.type === 'tool-output-error' && chunk.errorText === interruptedText) {
-      lost = lost.concat(calls.get(chunk.toolCallId) ?? [])
-    }
-  }
-  return lost
 }
 
 /** Counts how often a retry has discarded chunks since the last tool result, or since the task began. */

@@ -1,5 +1,5 @@
-// Gives each tool call an id that is unique in its step, and an idempotency key that is unique in the cluster.
-import { randomUUID } from 'node:crypto'
+// Gives each tool call an id that is unique in its step, and an idempotency key.
+import { createHash, randomUUID } from 'node:crypto'
 import { isDeepEqualData, type ToolSet } from 'ai'
 import { type CallChunk, type Chunk, isResult, throughJSON } from '../chunks.js'
 
@@ -30,7 +30,8 @@ const keys = new WeakMap<object, Map<string, string>>()
 
 /**
  * Returns the idempotency key of a tool call. Pass it the second argument of the tool's `execute`. The key is the same
- * if the call runs again after a crash, and no other call has it. Throws a TypeError unless `streamText` got all the
+ * for each call of this tool with an equal input, until the chat has a result for it. A thrown error is no result, and
+ * `regenerate` takes results back. Throws a TypeError unless `streamText` got all the
  * options that `defineChat` passes to your function, as in `streamText({ ...turn, model, tools })`.
  */
 export function idempotencyKeyOf({ toolCallId, messages }: { toolCallId: string; messages: object }): string {
@@ -46,14 +47,15 @@ export class StepCalls {
   /** The tools that the model may call in the current step. Undefined until the AI SDK has reported them to `onStepStart`. */
   tools: ToolSet | undefined
   #calls: Call[]
-  #lost: readonly CallChunk[]
 
   /**
    * `resumed` are the tool calls left from before a crash or an approval, with their idempotency keys. They run before
-   * the next model step. `lost` are interrupted calls that do not run again. A call that repeats one gets its key.
+   * the next model step. `pendingKeys` returns the keys for which the chat has no result.
    */
-  constructor(resumed: readonly Pick<Call, 'id' | 'key'>[], lost: readonly CallChunk[]) {
-    this.#lost = lost
+  constructor(
+    resumed: readonly Pick<Call, 'id' | 'key'>[],
+    private readonly pendingKeys: () => readonly string[],
+  ) {
     this.#calls = resumed.map(({ id, key }) => ({ given: id, id, key, state: 'complete' }))
   }
 
@@ -83,7 +85,7 @@ export class StepCalls {
         state: isResult(chunk) ? 'ended' : 'complete',
       })
       if (chunk.type === 'tool-input-error') return { ...chunk, toolCallId: call.id }
-      call.key = this.#takeLostKey(chunk) ?? call.key
+      call.key = this.#chooseKey(chunk)
       const tool = this.tools?.[chunk.toolName]
       return { ...chunk, toolCallId: call.id, idempotencyKey: call.key, runsInPage: tool && tool.execute == null }
     }
@@ -108,10 +110,11 @@ export class StepCalls {
     return call
   }
 
-  #takeLostKey({ toolName, input }: CallChunk): string | undefined {
-    const lost = this.#lost.find(call => call.toolName === toolName && isDeepEqualData(call.input, input))
-    this.#lost = this.#lost.filter(call => call !== lost)
-    return lost?.idempotencyKey
+  /** Returns the oldest pending key of an equal call that no call of this step has, or else a new key. */
+  #chooseKey({ toolName, input }: CallChunk): string {
+    const digest = sha256(JSON.stringify([toolName, input], sortFields))
+    const isFree = (key: string) => !this.#calls.some(call => call.key === key)
+    return this.pendingKeys().find(key => key === stamp(key, digest) && isFree(key)) ?? stamp(randomUUID(), digest)
   }
 
   #find(given: string, state: Call['state']): Call | undefined {
@@ -121,8 +124,23 @@ export class StepCalls {
   #add(given: string): Call {
     let id = given
     for (let n = 2; this.#calls.some(call => call.id === id); n++) id = `${given}_${n}`
-    const call: Call = { given, id, key: randomUUID(), state: 'streaming' }
+    const call: Call = { given, id, key: '', state: 'streaming' }
     this.#calls.push(call)
     return call
   }
+}
+
+/** Replaces the last group of a UUID with a checksum of the others and of a call's digest, so that a key identifies its call. */
+function stamp(uuid: string, digest: string): string {
+  const random = uuid.slice(0, 24)
+  return random + sha256(random + digest).slice(0, 12)
+}
+
+function sha256(text: string): string {
+  return createHash('sha256').update(text).digest('hex')
+}
+
+function sortFields(_name: string, value: unknown): unknown {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
 }
