@@ -27,7 +27,7 @@ func TestNoFalseAlarm(t *testing.T) {
 		{"overload", "lan", (*stage).endureOverload, 0, 0},
 		{"snapshot", "lan", (*stage).endureSnapshotTransfer, 0, 0},
 		{"loss10", "lan", func(s *stage) { s.endureEqualLoss(0.1) }, 2, 2},
-		{"loss20", "lan", func(s *stage) { s.endureEqualLoss(0.2) }, 2, 8},
+		{"loss20", "lan", func(s *stage) { s.endureEqualLoss(0.2) }, 2, 12},
 		{"far-leader", "wan", func(s *stage) { s.endureDistance(s.leader()) }, 0, 0},
 		{"far-follower", "wan", func(s *stage) { s.endureDistance(s.followers()[0]) }, 0, 0},
 	} {

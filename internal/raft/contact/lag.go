@@ -77,7 +77,7 @@ func (t *lagTable) receivePing(p Ping, applied uint64) Lag {
 	copy(r.due[1:], r.due[:])
 	r.due[0] = applied
 	r.late <<= 1
-	syncPings := int(2 * t.facts.SyncTime / t.round) // a disk like the leader's keeps a replica up to two syncs behind
+	syncPings := int(4 * t.facts.SyncTime / t.round) // an entry, and then its commit, each wait for a sync and take one
 	if p.Applied < r.due[min(latePings+syncPings, farPings)] {
 		r.late |= 1
 	}
