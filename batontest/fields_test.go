@@ -18,7 +18,10 @@ import (
 
 type (
 	oldPayment struct{ Cents int }
-	newPayment struct{ Cents, Discount int }
+	newPayment struct {
+		Cents    int
+		Discount int `json:",omitzero"`
+	}
 )
 
 var (
