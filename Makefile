@@ -154,7 +154,7 @@ vet: ## go vet in all modules
 	@set -e; for m in $(MODULES); do (cd $$m && $(GO) vet $(FEWER_GCS) ./...); done
 
 .PHONY: lint
-lint: ## staticcheck in all modules, go vet for macOS, and a build of the Go clients for Windows
+lint: ## staticcheck, go vet for macOS, and the Go clients for Windows
 	GOOS=windows $(GO) build $(FEWER_GCS) . ./admin ./backend
 	GOOS=darwin $(GO) vet ./...
 	cd tools && $(GO) build -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
