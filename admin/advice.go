@@ -12,7 +12,7 @@ import (
 const certWarning = 30 * 24 * time.Hour
 
 // Advice returns warnings that need an operator's action even if the cluster is healthy:
-// failed work, missing quotas, full budgets and disks, unreadable sessions, a pending jump of log time, drained nodes, damaged files, expiring certificates and wrong clocks.
+// failed work, full budgets and disks, unreadable sessions, a pending jump of log time, drained nodes, damaged files, expiring certificates and wrong clocks.
 func (st *Status) Advice() (out []string) {
 	takes := "no sessions"
 	if !slices.ContainsFunc(st.Nodes, func(n NodeStatus) bool { return n.State == "active" }) {
@@ -30,7 +30,6 @@ func (st *Status) Advice() (out []string) {
 	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
 		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")
 	}
-	out = append(out, quotaAdvice(st.AdvisedQuota)...)
 	if us := st.TimeJump.PendingUS; us != 0 && len(st.Cells) == 0 {
 		out = append(out, jumpAdvice(us, st.Cell))
 	}
@@ -88,17 +87,6 @@ func (st *Status) Advice() (out []string) {
 				),
 			)
 		}
-	}
-	return out
-}
-
-// quotaAdvice names the commands that set the quotas in Status.AdvisedQuota.
-func quotaAdvice(q Quota) (out []string) {
-	if q.Sessions > 0 {
-		out = append(out, fmt.Sprintf("one user can open any number of sessions: baton settings set identity-sessions=%d", q.Sessions))
-	}
-	if q.Bytes > 0 {
-		out = append(out, fmt.Sprintf("one user can fill the cluster: baton settings set identity-bytes=%dMiB", q.Bytes>>20))
 	}
 	return out
 }

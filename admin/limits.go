@@ -12,11 +12,11 @@ type Limits struct {
 	SessionItems uint64 `json:"session_items"`
 	// EraseWithinUS is how long deleted data may stay in the files of a running node.
 	EraseWithinUS int64 `json:"erase_within_us"`
-	// Identity bounds each user, by the name that the authorization returned, and Address each
-	// client address: an IPv4 address, or the first 64 bits of an IPv6 address. A new cluster has a quota of sessions
-	// and of bytes for each user, and none for addresses.
+	// Identity bounds each user, by the name that the authorization returned.
 	Identity Quota `json:"identity"`
-	Address  Quota `json:"address"`
+	// AddressBytes bounds the sessions of each client address, in bytes. An address is an IPv4 address, or the first 64 bits
+	// of an IPv6 address. 0, the default, means no bound.
+	AddressBytes uint64 `json:"address_bytes"`
 	// Keys bounds the data that users of the Redis port may store, by key prefix.
 	Keys []KeyQuota `json:"keys"`
 	// Tuning has the values that the cluster has set. OwnTuning has the values from the configuration of the node that has
@@ -25,11 +25,10 @@ type Limits struct {
 	OwnTuning Tuning `json:"own_tuning"`
 }
 
-// Quota bounds the resources of one user or address. 0 means no bound.
+// Quota bounds the resources of one user. 0 means no bound.
 type Quota struct {
-	Sessions uint64 `json:"sessions"`         // open sessions
-	Bytes    uint64 `json:"bytes"`            // total size of these sessions
-	Opens    uint64 `json:"opens_per_second"` // opens and resumes, at each node
+	Sessions uint64 `json:"sessions"` // open sessions
+	Bytes    uint64 `json:"bytes"`    // total size of these sessions
 }
 
 // KeyQuota bounds the total size in bytes of all keys with a prefix, whichever user wrote
@@ -50,9 +49,9 @@ type LimitsChange struct {
 	SessionItems uint64 `json:"session_items,omitempty"`
 	// EraseWithinUS is from 30 s to a year.
 	EraseWithinUS int64 `json:"erase_within_us,omitempty"`
-	// Identity and Address replace quotas; nil: unchanged.
-	Identity *Quota `json:"identity,omitempty"`
-	Address  *Quota `json:"address,omitempty"`
+	// Identity and AddressBytes replace quotas; nil: unchanged.
+	Identity     *Quota  `json:"identity,omitempty"`
+	AddressBytes *uint64 `json:"address_bytes,omitempty"`
 	// Keys sets the limit of one prefix; nil: unchanged.
 	Keys *KeyQuota `json:"keys,omitempty"`
 	// Tuning changes the fields that are set in it.

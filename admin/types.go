@@ -50,9 +50,6 @@ type Status struct {
 	Keys       int          `json:"keys"`        // of the Redis protocol
 	ByteBudget ByteBudget   `json:"byte_budget"`
 	DiskBudget ByteBudget   `json:"disk_budget"`
-	// AdvisedQuota has the values that a new cluster would have for those quotas of each user that this cluster lacks. Its other
-	// fields are 0.
-	AdvisedQuota Quota `json:"advised_quota,omitzero"`
 	// ShortOfDisk is set while a cell refuses growth and large writes, because too few of its voters have room on their disks.
 	ShortOfDisk bool `json:"short_of_disk,omitempty"`
 	// CallsPerSecond counts the runs of all handlers, queries included, in each node's last interval of 10 seconds.

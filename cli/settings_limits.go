@@ -23,8 +23,7 @@ const limitsHelp = `Limits:
                        its database twice within that time
   identity-sessions    the sessions that each user has opened, or none
   identity-bytes       the bytes in these sessions, or none
-  identity-opens       how many sessions each user may open or resume within a second at each node, or none
-  address-sessions, address-bytes, address-opens: the same for each client address
+  address-bytes        the same for each client address
   '~PREFIX*'           the bytes of these Redis keys together, or none. Beyond it, writes get Redis's OOM error
 `
 
@@ -55,10 +54,7 @@ type quota struct {
 var quotas = []quota{
 	{"identity-sessions", func(l *admin.Limits) *uint64 { return &l.Identity.Sessions }, false},
 	{"identity-bytes", func(l *admin.Limits) *uint64 { return &l.Identity.Bytes }, true},
-	{"identity-opens", func(l *admin.Limits) *uint64 { return &l.Identity.Opens }, false},
-	{"address-sessions", func(l *admin.Limits) *uint64 { return &l.Address.Sessions }, false},
-	{"address-bytes", func(l *admin.Limits) *uint64 { return &l.Address.Bytes }, true},
-	{"address-opens", func(l *admin.Limits) *uint64 { return &l.Address.Opens }, false},
+	{"address-bytes", func(l *admin.Limits) *uint64 { return &l.AddressBytes }, true},
 }
 
 func (q quota) format(v uint64) string {
@@ -105,7 +101,7 @@ func addLimitChange(c *admin.LimitsChange, name, value string, now *admin.Limits
 		c.Keys, err = parseKeyQuota(name, value)
 	case i >= 0:
 		*quotas[i].field(now), err = quotas[i].parse(value)
-		c.Identity, c.Address = &now.Identity, &now.Address
+		c.Identity, c.AddressBytes = &now.Identity, &now.AddressBytes
 	default:
 		err = errUnknownSetting
 	}

@@ -21,8 +21,8 @@ func TestSettings(t *testing.T) {
 	m, _ := startForCommands(t, newMachine(t), "--init", "--name=n1", "--set=sleep-after=2m,byte-budget=3GiB")
 	m.expect(t, exitOK, "settings", "sleep-after        2m0s\n", "3.0 GiB", "spread             on (not set)", "backup-to          none")
 
-	m.expect(t, exitOK, "settings set handler-timeout=none spread=off identity-sessions=5 identity-opens=6 ~a=b*=1MiB backup-retain=3d",
-		"handler-timeout    none\n", "spread             off\n", "identity-sessions  5\n", "identity-opens     6\n", "~a=b*", "3d")
+	m.expect(t, exitOK, "settings set handler-timeout=none spread=off identity-sessions=5 address-bytes=6GiB ~a=b*=1MiB backup-retain=3d",
+		"handler-timeout    none\n", "spread             off\n", "identity-sessions  5\n", "address-bytes      6.0 GiB\n", "~a=b*", "3d")
 	m.expect(t, exitRefused, "settings set spread=on lease=1h", "a lease lasts")
 	m.expect(t, exitRefused, "settings set identity-sessions=9 sleep-after=1ms", "from 1s to 24h")
 	m.expect(t, exitOK, "settings", "spread             off\n", "identity-sessions  5\n", "sleep-after        2m0s\n")

@@ -2,13 +2,9 @@ package server_test
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
@@ -36,25 +32,4 @@ func TestOneUserCannotFillANewCluster(t *testing.T) {
 		wantCode(t, err, wire.Code_QUOTA_EXCEEDED)
 	}
 	rig.Must(t, fill(a.clientWith("bob", a.User...), "bob", false))
-
-	st, err := a.Admin().Status(a.ctx)
-	if err != nil || st.AdvisedQuota != (admin.Quota{}) {
-		t.Errorf("the status advises %+v: %v", st.AdvisedQuota, err)
-	}
-}
-
-func TestStatusAdvisesMissingQuotas(t *testing.T) {
-	t.Parallel()
-	m := newMachines(t)
-	restored := recovery.NewCluster{Data: m.configs[0].Data, PKI: m.PKI, InitPKI: true, Name: "n1", MgmtAddr: m.Mgmt[0]}
-	_, err := recovery.Restore(m.ctx, restored, emptyBackup(t)) // its cluster has no quotas
-	rig.Must(t, err)
-	m.run(0)
-	st, err := m.on(0).Status(m.ctx)
-	rig.Must(t, err)
-	for _, command := range []string{"baton settings set identity-sessions=10000", "baton settings set identity-bytes=1024MiB"} {
-		if !slices.ContainsFunc(st.Advice(), func(line string) bool { return strings.HasSuffix(line, command) }) {
-			t.Errorf("the advice lacks %q: %q", command, st.Advice())
-		}
-	}
 }

@@ -63,8 +63,5 @@ func admitRequest(ctx context.Context, auth *access.Authorizer, c httpapi.Client
 	if c.Open != nil {
 		r.TTL, r.Shared = c.Open.TTL, c.Open.Shared
 	}
-	if c.Counted {
-		return auth.AdmitNew(ctx, r)
-	}
 	return auth.CheckCredentials(ctx, r)
 }

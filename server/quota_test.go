@@ -29,7 +29,7 @@ func TestQuotas(t *testing.T) {
 		t.Helper()
 		l, err := operator.SetLimits(ctx, c)
 		check(t, err)
-		if c.Identity != nil && l.Identity != *c.Identity || c.Address != nil && l.Address != *c.Address {
+		if c.Identity != nil && l.Identity != *c.Identity || c.AddressBytes != nil && l.AddressBytes != *c.AddressBytes {
 			t.Errorf("the limits are %+v", l)
 		}
 	}
@@ -65,9 +65,11 @@ func TestQuotas(t *testing.T) {
 	_, err = second.Put(ctx, "k", make([]byte, 10))
 	check(t, err)
 
-	limit(admin.LimitsChange{Identity: &admin.Quota{}, Address: &admin.Quota{Sessions: 3}})
-	_, err = open("eve", "e1")
-	exceeded("a fourth session from the address", err)
+	limit(admin.LimitsChange{Identity: &admin.Quota{}, AddressBytes: new(uint64(10_000))})
+	anonymous, err := open("", "e1")
+	check(t, err)
+	_, err = anonymous.Put(ctx, "k", make([]byte, 10_000))
+	exceeded("a large value from the address", err)
 }
 
 // TestAlarmHasAnIdentity: that of the client that opened the session.

@@ -24,7 +24,8 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 		out.Tuning = describeTuning(st.Cluster().GetTuning())
 		out.OwnTuning = o.cfg.OwnTuning
 		identity, address := st.Quotas()
-		out.Identity, out.Address = quotaOf(identity), quotaOf(address)
+		out.Identity = admin.Quota{Sessions: identity.GetSessions(), Bytes: identity.GetBytes()}
+		out.AddressBytes = address.GetBytes()
 		keys, used := st.KeyQuotas()
 		for i, q := range keys {
 			out.Keys = append(out.Keys, admin.KeyQuota{Prefix: q.GetPrefix(), Used: used[i], Limit: q.GetBytes()})
@@ -69,7 +70,7 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 			return admin.Limits{}, err
 		}
 	}
-	if c.SessionItems != 0 || c.Identity != nil || c.Address != nil || c.Keys != nil {
+	if c.SessionItems != 0 || c.Identity != nil || c.AddressBytes != nil || c.Keys != nil {
 		if err := o.setQuotas(ctx, c); err != nil {
 			return admin.Limits{}, err
 		}
@@ -109,32 +110,14 @@ func describeTuning(t *wire.Tuning) admin.Tuning {
 	}
 }
 
-// adviseQuota returns admin.Status.AdvisedQuota.
-func adviseQuota(st *store.Reader) (advised admin.Quota) {
-	present, _ := st.Quotas()
-	defaults := wire.DefaultIdentityQuota(st.Cluster().GetByteBudget(), st.Cluster().GetDiskBudget())
-	if present.GetSessions() == 0 {
-		advised.Sessions = defaults.GetSessions()
-	}
-	if present.GetBytes() == 0 {
-		advised.Bytes = defaults.GetBytes()
-	}
-	return advised
-}
-
-func quotaOf(q *wire.Quota) admin.Quota {
-	return admin.Quota{Sessions: q.GetSessions(), Bytes: q.GetBytes(), Opens: q.GetOpens()}
-}
-
-func quotaRow(q *admin.Quota) *wire.Quota {
-	if q == nil {
-		return nil
-	}
-	return &wire.Quota{Sessions: q.Sessions, Bytes: q.Bytes, Opens: q.Opens}
-}
-
 func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
-	set := &wire.SetLimits{IdentityQuota: quotaRow(c.Identity), AddressQuota: quotaRow(c.Address), ItemBytesMax: c.SessionItems, By: c.By}
+	set := &wire.SetLimits{ItemBytesMax: c.SessionItems, By: c.By}
+	if c.Identity != nil {
+		set.IdentityQuota = &wire.Quota{Sessions: c.Identity.Sessions, Bytes: c.Identity.Bytes}
+	}
+	if c.AddressBytes != nil {
+		set.AddressQuota = &wire.Quota{Bytes: *c.AddressBytes}
+	}
 	if c.Keys != nil {
 		set.KeyQuota = &wire.KeyQuota{Prefix: c.Keys.Prefix, Bytes: c.Keys.Limit}
 	}

@@ -147,7 +147,6 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 		SurvivesZoneLoss:  true,
 		Cells:             cells.Cells,
 		HandoffsPaused:    cells.Paused,
-		AdvisedQuota:      own.AdvisedQuota,
 	}
 	for i := range out.Cells {
 		cell := &out.Cells[i]

@@ -112,7 +112,6 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		out.ShortOfDisk = st.IsShortOfDisk()
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
-		out.AdvisedQuota = adviseQuota(st)
 		for _, w := range o.cfg.Roster.WorkersIn(st) {
 			l, asked := reports[w.GetId()]
 			ns := nodeStatus(w, voters[w.GetId()])

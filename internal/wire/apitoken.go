@@ -38,7 +38,7 @@ func (t *APIToken) Check() error {
 		return Errorf(Code_BAD_REQUEST, "a token's prefix has at most %d bytes of UTF-8, without control characters", SessionIDBytesMax)
 	case role != TokenRole_TOKEN_ROLE_BACKEND && role != TokenRole_TOKEN_ROLE_APP && role != TokenRole_TOKEN_ROLE_DASHBOARD:
 		return Errorf(Code_BAD_REQUEST, "a token's role is backend, app or dashboard")
-	case role == TokenRole_TOKEN_ROLE_DASHBOARD && t.GetQuota() != nil, t.GetQuota().GetOpens() != 0:
+	case role == TokenRole_TOKEN_ROLE_DASHBOARD && t.GetQuota() != nil:
 		return Errorf(Code_BAD_REQUEST, "only the token of a back end or an app has a quota of sessions and bytes")
 	case role != TokenRole_TOKEN_ROLE_BACKEND && t.GetRate() != 0:
 		return Errorf(Code_BAD_REQUEST, "only the token of a back end has a rate")

@@ -9980,7 +9980,6 @@ type Quota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sessions      uint64                 `protobuf:"varint,1,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // total size of the sessions
-	Opens         uint64                 `protobuf:"varint,3,opt,name=opens,proto3" json:"opens,omitempty"` // per second, at each node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10020,13 +10019,6 @@ func (x *Quota) GetSessions() uint64 {
 func (x *Quota) GetBytes() uint64 {
 	if x != nil {
 		return x.Bytes
-	}
-	return 0
-}
-
-func (x *Quota) GetOpens() uint64 {
-	if x != nil {
-		return x.Opens
 	}
 	return 0
 }
@@ -18725,11 +18717,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06spread\x18\x06 \x01(\bH\x00R\x06spread\x88\x01\x01\x12,\n" +
 	"\x0fconfirmed_reads\x18\a \x01(\bH\x01R\x0econfirmedReads\x88\x01\x01B\t\n" +
 	"\a_spreadB\x12\n" +
-	"\x10_confirmed_reads\"O\n" +
+	"\x10_confirmed_reads\"9\n" +
 	"\x05Quota\x12\x1a\n" +
 	"\bsessions\x18\x01 \x01(\x04R\bsessions\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x14\n" +
-	"\x05opens\x18\x03 \x01(\x04R\x05opens\"L\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"L\n" +
 	"\bKeyQuota\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x12\n" +

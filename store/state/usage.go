@@ -116,20 +116,6 @@ func (r *Reader) MayParkStream(session string) bool {
 	return fits(ofIdentity) && fits(ofAddress) && fits(r.TokenAllowance(s.Token))
 }
 
-// QuotaAllowsListener reports whether a client with the given identity and address may open one more listener, which is
-// a stream of a session's pushes. The quotas on the number of sessions also limit the number of listeners. ofIdentity
-// and ofAddress are the numbers of listeners that the identity and the address already have. Their sessions do not
-// count, because a listener is checked again after each move, and must not be refused because of sessions that were
-// opened after it.
-func (r *Reader) QuotaAllowsListener(identity string, address []byte, ofIdentity, ofAddress int) bool {
-	allows := func(a Allowance, listeners int) bool {
-		a.Sessions = 0
-		return !a.WouldBeExceeded(listeners+1, 0, false)
-	}
-	byIdentity, byAddress := r.Allowances(identity, address)
-	return allows(byIdentity, ofIdentity) && allows(byAddress, ofAddress)
-}
-
 // Quotas returns the quota per identity and the quota per address. Each is nil if unset.
 func (r *Reader) Quotas() (identity, address *wire.Quota) {
 	return r.cluster.GetIdentityQuota(), r.cluster.GetAddressQuota()

@@ -42,8 +42,6 @@ type Client struct {
 	Open *backend.SessionOptions
 	// Login is set if the client has neither a ticket nor Open.
 	Login bool
-	// Counted is set if the request counts towards the quota of opens and resumes per second.
-	Counted bool
 }
 
 // Signer signs and verifies grants with the cluster's key. *pki.Identity implements it.

@@ -276,7 +276,7 @@ func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Requ
 		return c, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the ticket is for another session")
 	}
 	requested := wire.SecretPermission(t.Secret)
-	admission, err := a.authorizePage(ctx, r, Client{Session: q.session, Permission: requested, Counted: q.route.label == labelPushes})
+	admission, err := a.authorizePage(ctx, r, Client{Session: q.session, Permission: requested})
 	if err != nil {
 		return c, err
 	}

@@ -24,11 +24,7 @@ func (a authenticator) checkLogin(ctx context.Context, q *request, r *http.Reque
 	if q.route.needs == mayListen && q.nonce == nil {
 		requested = mayListen
 	}
-	page, err := a.authorizePage(
-		ctx,
-		r,
-		Client{Session: q.session, Permission: requested, Login: true, Counted: q.route.label == labelPushes || q.open || q.nonce != nil},
-	)
+	page, err := a.authorizePage(ctx, r, Client{Session: q.session, Permission: requested, Login: true})
 	if err != nil {
 		return c, err
 	}

@@ -141,7 +141,7 @@ func (x *exchange) authorizeOpen() (o backend.SessionOptions, page ingress.Admis
 	if o, err = parseOpenOptions(x.session, x.body); err != nil {
 		return o, page, err
 	}
-	page, err = x.api.auth.authorizePage(x.ctx, x.r, Client{Session: x.session, Permission: mayClose, Open: &o, Counted: true})
+	page, err = x.api.auth.authorizePage(x.ctx, x.r, Client{Session: x.session, Permission: mayClose, Open: &o})
 	switch {
 	case err != nil:
 	case page.Grant.GetAllowed() == mayListen:

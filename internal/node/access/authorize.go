@@ -102,7 +102,6 @@ type AuthorizerConfig struct {
 	ConfirmState func(context.Context) error
 	Identity     *pki.Identity // the node's; it verifies passes
 	View         func(func(*store.Reader))
-	Gate         *admission.CallerGate
 	Wall         func() time.Time
 	Log          *slog.Logger
 }
@@ -130,7 +129,7 @@ func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who ingr
 		r.IdentityTag = open.GetIdentityTag()
 		r.TTL = time.Duration(min(open.GetTtlUs(), wire.TTLNeverUS)) * time.Microsecond
 		open.Credentials = nil // the frame stays in memory as long as the stream
-		who, err = a.AdmitNew(st.Context(), r)
+		who, err = a.CheckCredentials(st.Context(), r)
 	case attach != nil:
 		r.Credentials, r.Session, r.Resume, r.Login = attach.GetCredentials(), attach.GetSession(), true, attach.GetLogin()
 		r.IdentityTag = attach.GetIdentityTag()
@@ -161,7 +160,7 @@ func (a *Authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.Att
 	case len(f.GetToken()) > 0:
 		who.Grant = a.renewForMove(ctx, r, pass)
 	case pass == nil:
-		who, err = a.AdmitNew(ctx, r)
+		who, err = a.CheckCredentials(ctx, r)
 		pass = who.Grant
 	case f.GetStandby():
 		who.Grant = pass // a standby is authorized when it becomes attached
@@ -171,18 +170,6 @@ func (a *Authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.Att
 	if f.GetStandby() && err == nil {
 		pass = proto.CloneOf(pass) // the worker changes who.Grant
 		who.Renew = func() (*wire.Grant, error) { return a.renewWithAnswer(ctx, r, pass) }
-	}
-	return who, err
-}
-
-// AdmitNew authorizes a client that has no pass (the signed grant of an earlier
-// attachment), and enforces the rate quotas of its address and its identity.
-func (a *Authorizer) AdmitNew(ctx context.Context, r AuthRequest) (who ingress.Admission, err error) {
-	if err := a.cfg.Gate.CountOpen(wire.CallerKey{Kind: wire.CallerAddress, Name: string(admission.Address(r.Remote))}); err != nil {
-		return who, err
-	}
-	if who, err = a.CheckCredentials(ctx, r); err == nil && who.Grant.GetIdentity() != "" {
-		err = a.cfg.Gate.CountOpen(who.Grant.Key())
 	}
 	return who, err
 }

@@ -17,7 +17,7 @@ func newTestAuthorizer(t *testing.T, authorize func(context.Context, AuthRequest
 	p := newParts(t)
 	return NewAuthorizer(AuthorizerConfig{
 		Authorize: authorize, ConfirmState: func(context.Context) error { return nil },
-		Identity: pkitest.Node(t, "n1"), View: p.log.View, Gate: p.gate, Wall: wall, Log: quiet,
+		Identity: pkitest.Node(t, "n1"), View: p.log.View, Wall: wall, Log: quiet,
 	})
 }
 
@@ -42,7 +42,7 @@ func TestAuthorizeFails(t *testing.T) {
 		"a panic":                {func(context.Context, AuthRequest) (Identity, error) { panic("bad input") }, wire.Code_NOT_AUTHORISED},
 	} {
 		t.Run(name, func(t *testing.T) {
-			who, err := newTestAuthorizer(t, c.authorize).AdmitNew(t.Context(), AuthRequest{Remote: "192.0.2.1:1"})
+			who, err := newTestAuthorizer(t, c.authorize).CheckCredentials(t.Context(), AuthRequest{Remote: "192.0.2.1:1"})
 			wantCode(t, err, c.want)
 			if (who.Grant != nil) != (c.want == wire.Code_OK) {
 				t.Errorf("the client gets the grant %v", who.Grant)
@@ -88,7 +88,7 @@ func TestClientKeepsItsIdentity(t *testing.T) {
 				want = wire.Code_OK
 			}
 			r := AuthRequest{Credentials: []byte(later), Remote: "192.0.2.1:1", IdentityTag: wire.IdentityTag(first)}
-			_, err := a.AdmitNew(t.Context(), r)
+			_, err := a.CheckCredentials(t.Context(), r)
 			wantCode(t, err, want)
 			_, err = a.renew(t.Context(), r, &wire.Grant{Identity: first})
 			wantCode(t, err, want)

@@ -15,24 +15,6 @@ import (
 
 func user(name string) wire.CallerKey { return wire.CallerKey{Kind: wire.CallerUser, Name: name} }
 
-// Opens of one key do not count for another, nor in the next second.
-func TestOpensInASecond(t *testing.T) {
-	var o openCounter
-	var got []bool
-	for _, c := range []struct {
-		at  time.Duration
-		key string
-	}{{100, "a"}, {200, "a"}, {900, "a"}, {950, "b"}, {1000, "a"}, {1900, "a"}, {1950, "a"}} {
-		got = append(got, o.exceeds(c.at*time.Millisecond, user(c.key), 2))
-	}
-	if want := "[false false true false false false true]"; fmt.Sprint(got) != want {
-		t.Errorf("%v, want %s", got, want)
-	}
-	if o.exceeds(0, user("a"), 0) {
-		t.Error("without a quota there is an excess")
-	}
-}
-
 // P9: any number of callers that take all they can get leave space for a modest caller.
 func TestBudgetKeepsSpaceForModestCallers(t *testing.T) {
 	b := Budget{Limits: Limits{Page: Usage{16, 1600}, Pages: Usage{64, 6400}, All: Usage{128, 12800}}}

@@ -50,7 +50,6 @@ type Config struct {
 // CallerGate holds the callers of one node. It is safe for concurrent use.
 type CallerGate struct {
 	cfg      Config
-	opens    openCounter
 	delayed  atomic.Int64 // nanoseconds
 	refusals [wire.CallerKinds]atomic.Uint64
 
