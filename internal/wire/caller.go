@@ -43,3 +43,42 @@ func (c *ExternalCaller) Key() CallerKey {
 	}
 	return c.Grant.Key()
 }
+
+// UserKey returns the key of the user with an identity, or the zero key if the identity is empty.
+func UserKey(identity string) CallerKey {
+	if identity == "" {
+		return CallerKey{}
+	}
+	return CallerKey{CallerUser, identity}
+}
+
+// IsZero reports whether k names nobody, which stands for the application.
+func (k CallerKey) IsZero() bool { return k.Kind == CallerNode }
+
+// Encode returns the key as the log stores it: a byte for the kind, and the name. It returns nil for the zero key.
+func (k CallerKey) Encode() []byte {
+	if k.IsZero() {
+		return nil
+	}
+	return append(append(make([]byte, 0, 1+len(k.Name)), byte(k.Kind)), k.Name...)
+}
+
+// DecodeCallerKey is the inverse of Encode. It returns the zero key for malformed input.
+func DecodeCallerKey(b []byte) CallerKey {
+	if len(b) == 0 || b[0] == byte(CallerNode) || b[0] >= byte(CallerKinds) {
+		return CallerKey{}
+	}
+	return CallerKey{CallerKind(b[0]), string(b[1:])}
+}
+
+// Caller returns the user or the anonymous address whose work has set the timer, or the user who has opened its stream.
+// It returns the zero key for the work of a node, a back end or a tick. The key serves for accounting, and gives no rights.
+func (t *Timer) Caller() CallerKey {
+	if stream := t.GetState().GetStream(); stream != nil {
+		return UserKey(stream.GetIdentity())
+	}
+	return DecodeCallerKey(t.GetUser())
+}
+
+// Caller returns the user or the anonymous address for whom the message counts, or the zero key.
+func (m *Message) Caller() CallerKey { return DecodeCallerKey(m.GetUser()) }

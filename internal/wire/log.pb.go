@@ -4285,7 +4285,11 @@ type Write struct {
 	NoRoom bool `protobuf:"varint,37,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"`
 	// ttl_us is the TTL of the session's type, or 0. The session gets it if it is longer than its own, or if
 	// HookOrigin.shorten_ttl is set.
-	TtlUs         uint64 `protobuf:"varint,50,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	TtlUs uint64 `protobuf:"varint,50,opt,name=ttl_us,json=ttlUs,proto3" json:"ttl_us,omitempty"`
+	// user is the user or the anonymous address for whom the handler ran; see CallerKey.Encode. It serves only for
+	// accounting. If that user has opened the session, by_opener is set instead.
+	User          []byte `protobuf:"bytes,19,opt,name=user,proto3" json:"user,omitempty"`
+	ByOpener      bool   `protobuf:"varint,20,opt,name=by_opener,json=byOpener,proto3" json:"by_opener,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4505,6 +4509,20 @@ func (x *Write) GetTtlUs() uint64 {
 		return x.TtlUs
 	}
 	return 0
+}
+
+func (x *Write) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *Write) GetByOpener() bool {
+	if x != nil {
+		return x.ByOpener
+	}
+	return false
 }
 
 type isWrite_Origin interface {
@@ -4960,6 +4978,7 @@ type Message struct {
 	// stays the same in every queue and cell.
 	Cause         uint64       `protobuf:"varint,650,opt,name=cause,proto3" json:"cause,omitempty"`
 	Open          *MessageOpen `protobuf:"bytes,651,opt,name=open,proto3" json:"open,omitempty"` // only until the message has reached an inbox
+	User          []byte       `protobuf:"bytes,11,opt,name=user,proto3" json:"user,omitempty"`  // for whom the message counts; see Message.Caller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5083,6 +5102,13 @@ func (x *Message) GetCause() uint64 {
 func (x *Message) GetOpen() *MessageOpen {
 	if x != nil {
 		return x.Open
+	}
+	return nil
+}
+
+func (x *Message) GetUser() []byte {
+	if x != nil {
+		return x.User
 	}
 	return nil
 }
@@ -5354,6 +5380,7 @@ type Timer struct {
 	Set           uint64                 `protobuf:"varint,4,opt,name=set,proto3" json:"set,omitempty"`                  // position of the Write that set it
 	State         *TimerState            `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	Attempt       *Attempt               `protobuf:"bytes,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	User          []byte                 `protobuf:"bytes,7,opt,name=user,proto3" json:"user,omitempty"` // of the Write that made the alarm or the task; see Timer.Caller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5425,6 +5452,13 @@ func (x *Timer) GetAttempt() *Attempt {
 	return nil
 }
 
+func (x *Timer) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
 // TimerChange sets or cancels a timer. A later change replaces an earlier one with the same id.
 type TimerChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5433,9 +5467,10 @@ type TimerChange struct {
 	Payload       []byte                 `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
 	Cancel        bool                   `protobuf:"varint,4,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	DueUs         uint64                 `protobuf:"varint,5,opt,name=due_us,json=dueUs,proto3" json:"due_us,omitempty"`                   // if not 0, the log time to use instead of after_us
-	KeepPayload   bool                   `protobuf:"varint,6,opt,name=keep_payload,json=keepPayload,proto3" json:"keep_payload,omitempty"` // use the payload that the timer had before this Write
+	KeepPayload   bool                   `protobuf:"varint,6,opt,name=keep_payload,json=keepPayload,proto3" json:"keep_payload,omitempty"` // use the payload and the user that the timer had before this Write
 	State         *TimerState            `protobuf:"bytes,7,opt,name=state,proto3" json:"state,omitempty"`
 	Attempt       *Attempt               `protobuf:"bytes,8,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	User          []byte                 `protobuf:"bytes,9,opt,name=user,proto3" json:"user,omitempty"` // as in Timer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5517,6 +5552,13 @@ func (x *TimerChange) GetState() *TimerState {
 func (x *TimerChange) GetAttempt() *Attempt {
 	if x != nil {
 		return x.Attempt
+	}
+	return nil
+}
+
+func (x *TimerChange) GetUser() []byte {
+	if x != nil {
+		return x.User
 	}
 	return nil
 }
@@ -18173,7 +18215,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\akey_low\x18\x02 \x01(\x04R\x06keyLow\x12\x14\n" +
 	"\x05share\x18\x03 \x01(\x04R\x05share\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\x04R\x06digest\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\xdb\a\n" +
+	"\x06secret\x18\x05 \x01(\x04R\x06secret\"\x8c\b\n" +
 	"\x05Write\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
@@ -18202,7 +18244,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rshared_values\x18& \x03(\fR\fsharedValues\x120\n" +
 	"\alisting\x18- \x01(\v2\x16.baton.wire.v1.ListingR\alisting\x12\x17\n" +
 	"\ano_room\x18% \x01(\bR\x06noRoom\x12\x15\n" +
-	"\x06ttl_us\x182 \x01(\x04R\x05ttlUsB\b\n" +
+	"\x06ttl_us\x182 \x01(\x04R\x05ttlUs\x12\x12\n" +
+	"\x04user\x18\x13 \x01(\fR\x04user\x12\x1b\n" +
+	"\tby_opener\x18\x14 \x01(\bR\bbyOpenerB\b\n" +
 	"\x06origin\"M\n" +
 	"\aListing\x12\x12\n" +
 	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x14\n" +
@@ -18236,7 +18280,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06create\x18\x02 \x01(\bR\x06create\x12\x1f\n" +
 	"\vshorten_ttl\x18\x03 \x01(\bR\n" +
 	"shortenTtl\x12\x17\n" +
-	"\x06upkeep\x18\xdc\x01 \x01(\bR\x06upkeep\"\xb5\x03\n" +
+	"\x06upkeep\x18\xdc\x01 \x01(\bR\x06upkeep\"\xc9\x03\n" +
 	"\aMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x1d\n" +
@@ -18255,7 +18299,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\vslot_record\x18\xd9\x04 \x01(\x04R\n" +
 	"slotRecord\x12\x15\n" +
 	"\x05cause\x18\x8a\x05 \x01(\x04R\x05cause\x12/\n" +
-	"\x04open\x18\x8b\x05 \x01(\v2\x1a.baton.wire.v1.MessageOpenR\x04open\"\xaa\x01\n" +
+	"\x04open\x18\x8b\x05 \x01(\v2\x1a.baton.wire.v1.MessageOpenR\x04open\x12\x12\n" +
+	"\x04user\x18\v \x01(\fR\x04user\"\xaa\x01\n" +
 	"\vMessageOpen\x12\x15\n" +
 	"\x06ttl_us\x18\x01 \x01(\x04R\x05ttlUs\x12\x16\n" +
 	"\x06shared\x18\x02 \x01(\bR\x06shared\x12\x1a\n" +
@@ -18275,14 +18320,15 @@ const file_wire_log_proto_rawDesc = "" +
 	"\aTimerID\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.baton.wire.v1.TimerKindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xd5\x01\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xe9\x01\n" +
 	"\x05Timer\x12&\n" +
 	"\x02id\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x02id\x12\x15\n" +
 	"\x06due_us\x18\x02 \x01(\x04R\x05dueUs\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x10\n" +
 	"\x03set\x18\x04 \x01(\x04R\x03set\x12/\n" +
 	"\x05state\x18\x05 \x01(\v2\x19.baton.wire.v1.TimerStateR\x05state\x120\n" +
-	"\aattempt\x18\x06 \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\"\x9f\x02\n" +
+	"\aattempt\x18\x06 \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\x12\x12\n" +
+	"\x04user\x18\a \x01(\fR\x04user\"\xb3\x02\n" +
 	"\vTimerChange\x12&\n" +
 	"\x02id\x18\x01 \x01(\v2\x16.baton.wire.v1.TimerIDR\x02id\x12\x19\n" +
 	"\bafter_us\x18\x02 \x01(\x04R\aafterUs\x12\x18\n" +
@@ -18291,7 +18337,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06due_us\x18\x05 \x01(\x04R\x05dueUs\x12!\n" +
 	"\fkeep_payload\x18\x06 \x01(\bR\vkeepPayload\x12/\n" +
 	"\x05state\x18\a \x01(\v2\x19.baton.wire.v1.TimerStateR\x05state\x120\n" +
-	"\aattempt\x18\b \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\"M\n" +
+	"\aattempt\x18\b \x01(\v2\x16.baton.wire.v1.AttemptR\aattempt\x12\x12\n" +
+	"\x04user\x18\t \x01(\fR\x04user\"M\n" +
 	"\aAttempt\x12,\n" +
 	"\x06runner\x18\x01 \x01(\v2\x14.baton.wire.v1.OwnerR\x06runner\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\"N\n" +

@@ -64,7 +64,7 @@ func (src timerSource) offer(b *batch) {
 	state := handler.CloneState(t)
 	b.add(&request{
 		work: &alarmRun{alarm: t, state: state}, lane: laneOfTimer(t), policy: &timerPolicy, dueUS: t.GetDueUs(),
-		origin: handler.FromAlarm, method: t.GetId().GetName(), seq: state.GetCause(),
+		origin: handler.FromAlarm, method: t.GetId().GetName(), seq: state.GetCause(), causedBy: t.Caller(),
 		again: t.GetDueUs() < b.act.since, old: !t.GetId().IsStream() && b.act.guard.precedesTime(t.GetDueUs(), b.act.since),
 	})
 }

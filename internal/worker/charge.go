@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -66,4 +67,32 @@ func (r *request) user() wire.CallerKey {
 		return r.att.grant.Key()
 	}
 	return wire.CallerKey{}
+}
+
+// onBehalfOf returns the user or the anonymous address for whom the request's work counts: its caller, or whoever has
+// caused its alarm, message or hook. It returns the zero key for the work of trusted callers.
+func (r *request) onBehalfOf() wire.CallerKey { return cmp.Or(r.user(), r.causedBy) }
+
+// userOf is like onBehalfOf, but also knows the user of a task that reports or calls.
+func (b *batch) userOf(r *request) wire.CallerKey {
+	if r.report != nil {
+		return b.state.Timer(r.report.GetTask()).Caller()
+	}
+	return r.onBehalfOf()
+}
+
+// nameUser records in a Write, and in the alarms and tasks that it makes, for whom they count.
+func (b *batch) nameUser(w *wire.Write, user wire.CallerKey) {
+	if user.IsZero() {
+		return
+	}
+	w.ByOpener = user == wire.UserKey(b.act.opener)
+	if !w.ByOpener {
+		w.User = user.Encode()
+	}
+	for _, t := range w.GetTimers() {
+		if !t.GetCancel() && !t.GetKeepPayload() && !t.GetId().IsStream() {
+			t.User = user.Encode()
+		}
+	}
 }

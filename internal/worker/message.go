@@ -64,6 +64,7 @@ func (w *Worker) newMessageRequest(session string, m *wire.Message, expiring boo
 		permission:  wire.Permission_PERMISSION_INTERNAL,
 		seq:         m.GetId(),
 		cause:       m.GetCause(),
+		causedBy: m.Caller(),
 		method:      m.GetMethod(),
 		payload:     m.GetPayload(),
 		event:       &event{peer: m.GetFrom()},

@@ -230,7 +230,7 @@ func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.Ap
 	r := &request{
 		work: memberChanges{{Member: &wire.Member{Id: m.Id, Identity: m.Identity}, Delete: !m.Joining}}, lane: l, policy: &joinPolicy,
 		origin: handler.FromJoin, method: "OnJoin", seq: m.Cause, event: &event{member: handler.MemberOf(m)},
-		again: m.Set < s.act.first, old: s.act.guard.precedesIndex(m.Set >> store.PositionBits),
+		again: m.Set < s.act.first, old: s.act.guard.precedesIndex(m.Set >> store.PositionBits), causedBy: wire.UserKey(m.Identity),
 	}
 	if !m.Joining {
 		r.origin, r.method = handler.FromLeave, "OnLeave"

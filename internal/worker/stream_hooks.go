@@ -90,7 +90,7 @@ func (r *request) aimAtCloseHook(t *wire.Timer) {
 
 // newStreamRequest returns the request for a step of a stream.
 func newStreamRequest(step streams.Step, lane streamLane) *request {
-	r := &request{lane: lane, origin: handler.FromStream, method: step.Timer.GetName()}
+	r := &request{lane: lane, origin: handler.FromStream, method: step.Timer.GetName(), causedBy: wire.UserKey(step.Identity)}
 	if step.Message == nil {
 		r.work, r.policy = streamUpkeep(step), &streamUpkeepPolicy
 		return r

@@ -68,10 +68,10 @@ func TimerAfter(c *wire.TimerChange, old *wire.Timer, nowUS, position uint64) *w
 	}
 	t := &wire.Timer{
 		Id: c.GetId(), DueUs: cmp.Or(c.GetDueUs(), SaturatingAdd(max(nowUS, 1), c.GetAfterUs())),
-		Payload: c.GetPayload(), Set: position, State: c.GetState(), Attempt: c.GetAttempt(),
+		Payload: c.GetPayload(), Set: position, State: c.GetState(), Attempt: c.GetAttempt(), User: c.GetUser(),
 	}
 	if c.GetKeepPayload() && old != nil {
-		t.Payload = old.GetPayload()
+		t.Payload, t.User = old.GetPayload(), old.GetUser()
 	}
 	return t
 }

@@ -11,6 +11,7 @@ import (
 // Step is a Write that a stream needs. Exactly one of Release, Close, Park, TrimTo and Message is set.
 type Step struct {
 	Timer *wire.TimerID // has the stream's name, and its id as the key
+	Identity string // of the stream's client; set unless the step has a Message
 
 	// Release deletes the stream's list. It is the end of the stream if that is still open.
 	Release *wire.StreamEnd
@@ -37,7 +38,7 @@ func (s *stream) hasMessage() bool {
 
 // upkeep returns the step without a hook that the stream needs, and whether there is one.
 func (s *stream) upkeep() (Step, bool) {
-	step := Step{Timer: s.timer.GetId()}
+	step := Step{Timer: s.timer.GetId(), Identity: s.record.GetIdentity()}
 	switch {
 	case s.release != nil:
 		step.Release = s.release
