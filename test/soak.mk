@@ -50,8 +50,8 @@ soak-web: test-web test-web-streams test-game test-chat test-yjs test-react test
 .PHONY: soak-operations
 soak-operations.minutes = 15
 soak-operations.needs = git node npm python3
-soak-operations: test-upgrade test-backup test-export test-erasure ## upgrades, backups, erasure, monitoring and Redis clients
-soak-operations: test-prometheus test-traces test-redis
+soak-operations: test-upgrade test-backup test-export test-erasure ## upgrades, backups, erasure, monitoring, Redis clients and quotas
+soak-operations: test-prometheus test-traces test-redis test-quotas
 
 test-disk.minutes = 18
 test-disk.needs = mounts
