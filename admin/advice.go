@@ -39,11 +39,12 @@ func (st *Status) Advice() (out []string) {
 			"too few voters have room on their disks, so sessions cannot grow, and large writes are refused: enlarge the disks, or close sessions",
 		)
 	}
+	out = slices.Concat(out, st.RedisBudget.advice("Redis budget", redisRemedy))
 	if len(st.Cells) == 0 {
-		out = slices.Concat(out, st.ByteBudget.advice("byte", ""), st.DiskBudget.advice("disk", ""))
+		out = slices.Concat(out, st.DiskBudget.advice("disk budget", diskRemedy))
 	}
 	for _, c := range st.Cells {
-		out = slices.Concat(out, c.ByteBudget.advice("byte", c.Name), c.DiskBudget.advice("disk", c.Name))
+		out = slices.Concat(out, c.DiskBudget.advice("disk budget of cell "+c.Name, diskRemedy))
 		if c.PendingJumpUS != 0 {
 			out = append(out, jumpAdvice(c.PendingJumpUS, c.Name))
 		}
@@ -94,23 +95,18 @@ func (st *Status) Advice() (out []string) {
 // budgetWarningPercent is the use of a budget from which Advice warns about it.
 const budgetWarningPercent = 80
 
-// advice warns if the budget is nearly full. kind is "byte" or "disk", and cell may be empty.
-func (b ByteBudget) advice(kind, cell string) []string {
+const (
+	diskRemedy  = "sessions cannot grow beyond it: close sessions, add a cell, or raise it with baton settings set disk-budget=SIZE"
+	redisRemedy = "Redis keys cannot grow beyond it: delete keys, or raise it with baton settings set redis-budget=SIZE"
+)
+
+// advice warns if the budget is nearly full.
+func (b Budget) advice(name, remedy string) []string {
 	percent := 100 * float64(b.Used) / float64(b.Limit)
 	if b.Limit == 0 || percent < budgetWarningPercent {
 		return nil
 	}
-	if cell != "" {
-		cell = " of cell " + cell
-	}
-	return []string{
-		fmt.Sprintf(
-			"the %s budget%s is %.0f%% full, and sessions cannot grow beyond it: close sessions, add a cell, or raise it with baton settings set %[1]s-budget=SIZE",
-			kind,
-			cell,
-			percent,
-		),
-	}
+	return []string{fmt.Sprintf("the %s is %.0f%% full, and %s", name, percent, remedy)}
 }
 
 // jumpAdvice describes the pending jump of a cell's log time. cell may be empty.

@@ -32,8 +32,8 @@ func TestNodeWithSessionsIsNotCalledDrained(t *testing.T) {
 
 // One full cell refuses its sessions' growth, however much room the others have.
 func TestAdviceNamesTheFullCell(t *testing.T) {
-	st := admin.Status{DiskBudget: admin.ByteBudget{Used: 99, Limit: 200}, Cells: []admin.CellStatus{
-		{Name: "first", DiskBudget: admin.ByteBudget{Used: 4, Limit: 100}}, {Name: "b", DiskBudget: admin.ByteBudget{Used: 95, Limit: 100}},
+	st := admin.Status{DiskBudget: admin.Budget{Used: 99, Limit: 200}, Cells: []admin.CellStatus{
+		{Name: "first", DiskBudget: admin.Budget{Used: 4, Limit: 100}}, {Name: "b", DiskBudget: admin.Budget{Used: 95, Limit: 100}},
 	}}
 	if got := st.Advice(); len(got) != 1 || !strings.Contains(got[0], "disk budget of cell b is 95% full") {
 		t.Errorf("advice: %q", got)

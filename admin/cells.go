@@ -44,11 +44,10 @@ type CellStatus struct {
 	Obstacle string `json:"obstacle,omitempty"`
 	// Only Client.Status sets the remaining fields. Trouble is why the cell is not healthy, and the others are
 	// from the cell's own Status.
-	Trouble        string     `json:"trouble,omitempty"`
-	PendingJumpUS  uint64     `json:"pending_jump_us,omitempty"`
-	ByteBudget     ByteBudget `json:"byte_budget,omitzero"`
-	DiskBudget     ByteBudget `json:"disk_budget,omitzero"`
-	CallsPerSecond float64    `json:"calls_per_s,omitempty"`
+	Trouble        string  `json:"trouble,omitempty"`
+	PendingJumpUS  uint64  `json:"pending_jump_us,omitempty"`
+	DiskBudget     Budget  `json:"disk_budget,omitzero"`
+	CallsPerSecond float64 `json:"calls_per_s,omitempty"`
 }
 
 // Handoff is the transfer of a run of slots, with their sessions, to another cell.

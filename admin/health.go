@@ -54,8 +54,8 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 	if st.DiskBudget.IsUsedUp() {
 		why = append(why, "the disk budget is used up: close sessions, or raise it with `baton settings set disk-budget`")
 	}
-	if st.ByteBudget.IsUsedUp() {
-		why = append(why, "the byte budget is used up: close sessions, or raise it with `baton settings set byte-budget`")
+	if st.RedisBudget.IsUsedUp() {
+		why = append(why, "the Redis budget is used up: delete keys, or raise it with `baton settings set redis-budget`")
 	}
 	if trouble := st.Backup.Trouble(); trouble != "" {
 		why = append(why, trouble)

@@ -5,9 +5,9 @@ import "context"
 // Limits apply to the whole cluster. They are stored in its log, and can be changed while it
 // runs.
 type Limits struct {
-	ByteBudget ByteBudget `json:"byte_budget"`
-	DiskBudget ByteBudget `json:"disk_budget"`
-	LeaseUS    int64      `json:"lease_us"` // how long a lease lasts
+	RedisBudget Budget `json:"redis_budget"`
+	DiskBudget  Budget `json:"disk_budget"`
+	LeaseUS     int64  `json:"lease_us"` // how long a lease lasts
 	// SessionItems bounds the items in the collections of each session, in bytes.
 	SessionItems uint64 `json:"session_items"`
 	// EraseWithinUS is how long deleted data may stay in the files of a running node.
@@ -42,9 +42,9 @@ type KeyQuota struct {
 // LimitsChange is the request of SetLimits. A field that is 0 leaves its limit
 // unchanged.
 type LimitsChange struct {
-	ByteBudget uint64 `json:"byte_budget,omitempty"` // in bytes
-	DiskBudget uint64 `json:"disk_budget,omitempty"` // in bytes
-	LeaseUS    int64  `json:"lease_us,omitempty"`    // 200 ms to 5 s
+	RedisBudget uint64 `json:"redis_budget,omitempty"` // in bytes
+	DiskBudget  uint64 `json:"disk_budget,omitempty"`  // in bytes
+	LeaseUS     int64  `json:"lease_us,omitempty"`     // 200 ms to 5 s
 	// SessionItems is in bytes. A session that has more can only shrink.
 	SessionItems uint64 `json:"session_items,omitempty"`
 	// EraseWithinUS is from 30 s to a year.

@@ -15,7 +15,7 @@ type Storage struct {
 	// DiskLow is set while the free disk is below the node's reserve. See also Status.ShortOfDisk.
 	DiskLow bool `json:"disk_low,omitempty"`
 	// MemoryBytes is the limit of the machine or container, or 0 if it is unknown. MemoryNeededBytes is what the node
-	// may need with a full byte budget.
+	// may need with a full Redis budget.
 	MemoryBytes       uint64 `json:"memory_bytes"`
 	MemoryNeededBytes uint64 `json:"memory_needed_bytes"`
 	// Repairs counts how often the node has replaced damaged files of its database since its start. Damage describes what
@@ -42,7 +42,7 @@ func (s Storage) advice(node string) (out []string) {
 		out = append(
 			out,
 			fmt.Sprintf(
-				"%s has %d MiB of memory, and may need %d MiB when the byte budget is full: give it more, or see baton settings set byte-budget",
+				"%s has %d MiB of memory, and may need %d MiB when the Redis budget is full: give it more, or see baton settings set redis-budget",
 				node,
 				s.MemoryBytes>>20,
 				s.MemoryNeededBytes>>20,

@@ -45,11 +45,11 @@ type Status struct {
 	VotesPending int `json:"votes_pending"`
 	VotesMissing int `json:"votes_missing"`
 
-	Sessions   SessionTotal `json:"sessions"`
-	FailedWork int          `json:"failed_work"` // of all sessions; see FailureInfo
-	Keys       int          `json:"keys"`        // of the Redis protocol
-	ByteBudget ByteBudget   `json:"byte_budget"`
-	DiskBudget ByteBudget   `json:"disk_budget"`
+	Sessions    SessionTotal `json:"sessions"`
+	FailedWork  int          `json:"failed_work"` // of all sessions; see FailureInfo
+	Keys        int          `json:"keys"`        // of the Redis protocol
+	RedisBudget Budget       `json:"redis_budget"`
+	DiskBudget  Budget       `json:"disk_budget"`
 	// ShortOfDisk is set while a cell refuses growth and large writes, because too few of its voters have room on their disks.
 	ShortOfDisk bool `json:"short_of_disk,omitempty"`
 	// CallsPerSecond counts the runs of all handlers, queries included, in each node's last interval of 10 seconds.
@@ -82,15 +82,15 @@ type SessionTotal struct {
 	Unreadable int `json:"unreadable"`
 }
 
-// ByteBudget holds the use and the limit of a budget, in bytes. The disk budget counts all sessions, their items and
-// the Redis keys. The byte budget leaves out sleeping sessions and items.
-type ByteBudget struct {
+// Budget holds the use and the limit of a budget, in bytes. The disk budget counts all sessions, their items and the
+// Redis keys. The Redis budget counts only those keys.
+type Budget struct {
 	Used  uint64 `json:"used"`
 	Limit uint64 `json:"limit"`
 }
 
 // IsUsedUp reports whether less than a hundredth of the budget is left. Large writes are refused by then, or soon will be.
-func (b ByteBudget) IsUsedUp() bool { return b.Used > b.Limit-b.Limit/100 }
+func (b Budget) IsUsedUp() bool { return b.Used > b.Limit-b.Limit/100 }
 
 // Endpoint holds the addresses of a node's user port and management port.
 type Endpoint struct {

@@ -16,7 +16,7 @@ import (
 
 func TestDestroyNeedsNoSpace(t *testing.T) {
 	bill, destroy := baton.Method[none, none]("bill"), baton.Method[none, none]("destroy")
-	for _, limits := range []*wire.SetLimits{{IdentityQuota: &wire.Quota{Bytes: 1}}, {ByteBudget: 1}} {
+	for _, limits := range []*wire.SetLimits{{IdentityQuota: &wire.Quota{Bytes: 1}}, {DiskBudget: 1}} {
 		record := func(tx *handlers.Tx, key string) error {
 			return errors.Join(tx.Put(key, make([]byte, 4096)), bill.Send(tx, "account", none{}))
 		}
@@ -49,7 +49,7 @@ func TestDestroyNeedsNoSpace(t *testing.T) {
 					t.Errorf("with the limits %v, the session still exists", limits)
 				}
 			})
-			c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: 1 << 30}}})
+			c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: 1 << 30}}})
 			c.AdvanceWithPolls(time.Minute)
 			c.Log().View(func(st *store.Reader) {
 				if keys := st.Row("account").GetState(); len(keys) != 1 || string(keys[0].GetValue()) != "2" {

@@ -125,7 +125,7 @@ func TestContract(t *testing.T) {
 		return obj
 	}
 	status := check("cluster_id:s leader:s term:i applied_index:i feature_level:i healthy:b quorum:i failure_tolerance:i "+
-		"sessions(total:i attached:i migrating:i) byte_budget(used:i limit:i) nodes(name:s id:s incarnation:i roles:l voter:b state:s "+
+		"sessions(total:i attached:i migrating:i) redis_budget(used:i limit:i) nodes(name:s id:s incarnation:i roles:l voter:b state:s "+
 		endpoint+" sessions:i attached:i lease_left_us:i applied_index:i fsync_p99_us:i gossip:s last_contact_us:i version:s)", "status")
 	check("id:s secret:s owner:s epoch:i", "session", "open", "--id", "s", "--node", "n1", "--ttl", "1h")
 	check("id:s key:s", "session", "put", "s", "k", "v")
@@ -153,8 +153,8 @@ func TestContract(t *testing.T) {
 	check("changes(epoch:i owner:s incarnation:i from:s index:i at:t reason:s by:s migration:i pause_us:i)", "session", "show", "s")
 	check("value:s found:b "+readFrom, "session", "get", "s", "n")
 	check("acts(act:s detail:s by:s at:t index:i times:i)", "session", "show", "s")
-	check("byte_budget(used:i limit:i) lease_us:i own_tuning(sleep_after_us:i spread:b) backup(target:s retain_us:i)", "settings")
-	check("byte_budget(used:i limit:i) lease_us:i", "settings", "set", "byte-budget=6GiB")
+	check("redis_budget(used:i limit:i) lease_us:i own_tuning(sleep_after_us:i spread:b) backup(target:s retain_us:i)", "settings")
+	check("redis_budget(used:i limit:i) lease_us:i", "settings", "set", "redis-budget=6GiB")
 	check(report, "drain", "n2")
 	check("", "undrain", "n2")
 	check(report, "rebalance")

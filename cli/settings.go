@@ -26,7 +26,7 @@ func newSettingsCmd(con *console) *cobra.Command {
 		Short: "Show and change the settings of the whole cluster: limits, behaviour and backups",
 		Long: "Prints the settings, which hold for all nodes and cells. A value that is marked \"not set\" is that of the node\n" +
 			"that has responded. It is the default, unless that node's program sets another.",
-		Example: "  baton settings\n  baton settings set byte-budget=8GiB",
+		Example: "  baton settings\n  baton settings set disk-budget=80GiB",
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, a *admin.Client, _ []string) (clusterSettings, error) {
 		return fetchSettings(ctx, a)
@@ -63,7 +63,7 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 		Use:   "set NAME=VALUE...",
 		Short: "Change settings while the cluster runs",
 		Long:  "What you leave out stays as it is.\n\n" + limitsHelp + "\n" + tuningHelp + "\n" + backupPolicyHelp,
-		Example: "  baton settings set byte-budget=8GiB identity-sessions=20\n" +
+		Example: "  baton settings set disk-budget=80GiB identity-sessions=20\n" +
 			"  baton settings set '~shop:*=1GiB'\n" +
 			"  baton settings set backup-to=s3://backups/shop backup-encrypt-to=age1…",
 		Args: cobra.MinimumNArgs(1),

@@ -15,8 +15,8 @@ import (
 
 const limitsHelp = `Limits:
   disk-budget          the total size of all sessions, their items and the Redis keys, in bytes or with a unit (MB, GiB)
-  byte-budget          the part of it that takes memory, without sleeping sessions and items. Above a budget,
-                       sessions may only shrink
+  redis-budget         the size of the Redis keys, which every node holds in memory. Above a budget,
+                       data may only shrink
   session-items        the bytes in the lists and maps of each session
   lease                how long leases last, 200ms to 5s: a shorter one makes failover faster, and bears shorter pauses
   erase-within         how long deleted data may stay in the files of a running node, from 30s on. Each node compacts
@@ -31,7 +31,7 @@ func printLimits(w io.Writer, l admin.Limits) {
 	printBudget := func(name string, limit, used uint64) {
 		printSetting(w, name, formatSize(limit)+", "+formatSize(used)+" used")
 	}
-	printBudget("byte-budget", l.ByteBudget.Limit, l.ByteBudget.Used)
+	printBudget("redis-budget", l.RedisBudget.Limit, l.RedisBudget.Used)
 	printBudget("disk-budget", l.DiskBudget.Limit, l.DiskBudget.Used)
 	printSetting(w, "lease", formatMicros(l.LeaseUS))
 	printSetting(w, "session-items", formatSize(l.SessionItems))
@@ -85,8 +85,8 @@ func (q quota) parse(text string) (v uint64, err error) {
 func addLimitChange(c *admin.LimitsChange, name, value string, now *admin.Limits) (err error) {
 	i := slices.IndexFunc(quotas, func(q quota) bool { return q.name == name })
 	switch {
-	case name == "byte-budget":
-		c.ByteBudget, err = parseSize(value)
+	case name == "redis-budget":
+		c.RedisBudget, err = parseSize(value)
 	case name == "disk-budget":
 		c.DiskBudget, err = parseSize(value)
 	case name == "session-items":

@@ -18,7 +18,7 @@ import (
 
 func TestSettings(t *testing.T) {
 	t.Parallel()
-	m, _ := startForCommands(t, newMachine(t), "--init", "--name=n1", "--set=sleep-after=2m,byte-budget=3GiB")
+	m, _ := startForCommands(t, newMachine(t), "--init", "--name=n1", "--set=sleep-after=2m,redis-budget=3GiB")
 	m.expect(t, exitOK, "settings", "sleep-after        2m0s\n", "3.0 GiB", "spread             on (not set)", "backup-to          none")
 
 	m.expect(t, exitOK, "settings set handler-timeout=none spread=off identity-sessions=5 address-bytes=6GiB ~a=b*=1MiB backup-retain=3d",

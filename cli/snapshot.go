@@ -178,9 +178,9 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
 	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
 	f.Var(
-		(*sizeFlag)(&c.ByteBudget),
-		"byte-budget",
-		"total size of the new cluster's awake sessions and Redis keys, for example 8GiB (0: as in the backup)",
+		(*sizeFlag)(&c.RedisBudget),
+		"redis-budget",
+		"total size of the new cluster's Redis keys, for example 8GiB (0: as in the backup)",
 	)
 	f.Var(
 		(*sizeFlag)(&c.DiskBudget),

@@ -37,7 +37,7 @@ type startFlags struct {
 	init                                        bool
 	expect                                      int
 	roles                                       []string
-	capacity, byteBudget, diskBudget, memory    uint64
+	capacity, redisBudget, diskBudget, memory   uint64
 	lease, taskGrace                            time.Duration
 	joinTokenFile                               string
 	supervise                                   bool
@@ -491,7 +491,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 		Join:          s.join,
 		Expect:        s.expect,
 		Mux:           mux,
-		ByteBudget:    s.byteBudget,
+		RedisBudget:   s.redisBudget,
 		Lease:         s.lease,
 		TaskGrace:     s.taskGrace,
 		DiskBudget:    s.diskBudget,

@@ -15,7 +15,7 @@ const firstValuesHelp = "give a setting of a new cluster its first `NAME=VALUE`,
 
 // firstValueNames are the settings that a node's configuration can carry.
 var firstValueNames = []string{
-	"byte-budget", "disk-budget", "lease",
+	"redis-budget", "disk-budget", "lease",
 	"target-voters", "replace-dead-after", "spread", "sleep-after", "handler-timeout", "user-rate", "confirmed-reads",
 	"backup-to", "backup-endpoint", "backup-encrypt-to", "backup-interval", "backup-retain",
 }
@@ -50,7 +50,7 @@ func (s *startFlags) applyFirstValues() error {
 		}
 	}
 	s.tuning = c.limits.Tuning
-	s.byteBudget = c.limits.ByteBudget
+	s.redisBudget = c.limits.RedisBudget
 	s.diskBudget = c.limits.DiskBudget
 	s.lease = time.Duration(c.limits.LeaseUS) * time.Microsecond
 	return s.backup.applyFirstValues(c.backup)

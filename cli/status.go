@@ -157,10 +157,10 @@ func printStatus(con *console, st admin.Status) {
 		}
 		fmt.Fprintf(w, "sessions %d (%d attached, %d moving, %d asleep), Redis keys %d\n",
 			st.Sessions.Total, st.Sessions.Attached, st.Sessions.Migrating, st.Sessions.Asleep, st.Keys)
-		fmt.Fprintln(w, formatLoad(st.ByteBudget, st.DiskBudget, st.CallsPerSecond))
+		fmt.Fprintln(w, formatLoad(st.DiskBudget, st.CallsPerSecond))
 		for _, c := range st.Cells {
 			if c.Reachable {
-				fmt.Fprintf(w, "  cell %s: %s\n", c.Name, formatLoad(c.ByteBudget, c.DiskBudget, c.CallsPerSecond))
+				fmt.Fprintf(w, "  cell %s: %s\n", c.Name, formatLoad(c.DiskBudget, c.CallsPerSecond))
 			}
 		}
 		if st.Backup.Target != "" {
@@ -225,9 +225,8 @@ func formatRaftStatus(st admin.Status) string {
 }
 
 // formatLoad returns the line of "status" about the bytes and calls of a cluster or a cell.
-func formatLoad(bytes, disk admin.ByteBudget, callsPerSecond float64) string {
-	return fmt.Sprintf("byte budget %s of %s, disk budget %s of %s, %.0f calls a second",
-		formatSize(bytes.Used), formatSize(bytes.Limit), formatSize(disk.Used), formatSize(disk.Limit), callsPerSecond)
+func formatLoad(disk admin.Budget, callsPerSecond float64) string {
+	return fmt.Sprintf("disk budget %s of %s, %.0f calls a second", formatSize(disk.Used), formatSize(disk.Limit), callsPerSecond)
 }
 
 // formatZones returns the line of "status" about zones, or "" if no node has a zone.

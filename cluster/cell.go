@@ -321,7 +321,7 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 	roster := &wire.CopyRoster{ClockUs: c.LogTimeUS()}
 	c.fsm.View(func(st *store.Reader) {
 		row, cells := st.Cluster(), st.Cells()
-		begin.ClusterId, begin.ByteBudget, begin.FeatureLevel = row.GetClusterId(), row.GetByteBudget(), st.FeatureLevel()
+		begin.ClusterId, begin.RedisBudget, begin.FeatureLevel = row.GetClusterId(), row.GetRedisBudget(), st.FeatureLevel()
 		begin.DiskBudget = row.GetDiskBudget()
 		begin.LeaseUs = uint64(st.LeaseDuration().Microseconds())
 		roster.ClockUs += cells.OpenClockOffsetUS()

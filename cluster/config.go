@@ -87,10 +87,10 @@ type Config struct {
 	Where     func(id string) string
 	Disk      raftlog.Disk // nil: raftlog.WALDisk{}
 	DiskSpace DiskSpace    // nil: the disk never counts as low or full
-	// ByteBudget and DiskBudget limit how many bytes of data each node holds in memory and on disk. They apply only to
-	// a new cluster, whose first leader commits them. The defaults are wire.ByteBudgetDefault and
+	// RedisBudget and DiskBudget limit the bytes of the Redis keys, and of all data. They apply only to
+	// a new cluster, whose first leader commits them. The defaults are wire.RedisBudgetDefault and
 	// wire.DiskBudgetDefault.
-	ByteBudget, DiskBudget uint64
+	RedisBudget, DiskBudget uint64
 	// CacheBytes is the size of the database's cache in memory; see database.Config.CacheBytes.
 	CacheBytes int
 	// Birth, if set, is called on the first leader of a new cluster, with the cluster's id. It returns further commands
@@ -170,8 +170,8 @@ func (c Config) withDefaults() (Config, error) {
 	if c.log == (group.LogLimits{}) {
 		c.log = group.LogLimitsFor(raftlog.DiskBytes(c.Dir))
 	}
-	if c.ByteBudget == 0 {
-		c.ByteBudget = wire.ByteBudgetDefault
+	if c.RedisBudget == 0 {
+		c.RedisBudget = wire.RedisBudgetDefault
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)

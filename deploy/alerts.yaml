@@ -44,8 +44,8 @@ groups:
         for: 5m
         annotations: { summary: "Calls are refused, because they would wait too long for: {{ $labels.bottleneck }}. Add capacity there; baton top shows which methods take the time." }
       - alert: BatonIsFull
-        expr: max by (job, cell) (baton_byte_budget_bytes{what="used"}) / max by (job, cell) (baton_byte_budget_bytes{what="limit"}) > 0.8
-        annotations: { summary: "Over 80 % of the byte budget is used. Past it writes are refused: see baton settings set --help." }
+        expr: max by (job, cell) (baton_redis_budget_bytes{what="used"}) / max by (job, cell) (baton_redis_budget_bytes{what="limit"}) > 0.8
+        annotations: { summary: "Over 80 % of the Redis budget is used. Past it Redis keys are refused: see baton settings set --help." }
       - alert: BatonDiskBudgetIsFull
         expr: max by (job, cell) (baton_disk_budget_bytes{what="used"}) / max by (job, cell) (baton_disk_budget_bytes{what="limit"}) > 0.8
         annotations: { summary: "Over 80 % of the disk budget is used. Past it writes are refused: see baton settings set --help." }
@@ -87,7 +87,7 @@ groups:
       - alert: BatonMemoryIsFull
         expr: process_resident_memory_bytes / baton_memory_limit_bytes > 0.85
         for: 1m
-        annotations: { summary: "{{ $labels.instance }} takes {{ $value | humanizePercentage }} of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the byte budget." }
+        annotations: { summary: "{{ $labels.instance }} takes {{ $value | humanizePercentage }} of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the Redis budget." }
       - alert: BatonIsSlow
         expr: histogram_quantile(0.99, sum by (le, job, instance) (rate(baton_commit_seconds_bucket[5m]))) > 0.25
         for: 5m

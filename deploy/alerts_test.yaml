@@ -74,7 +74,7 @@ tests:
       - { series: 'baton_memory_limit_bytes{job="baton", instance="n1"}', values: '1e9x20' }
       - { series: 'baton_memory_limit_bytes{job="baton", instance="n2"}', values: '1e9x20' }
     alert_rule_test:
-      - { eval_time: 2m, alertname: BatonMemoryIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "n1 takes 90% of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the byte budget." } } ] }
+      - { eval_time: 2m, alertname: BatonMemoryIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "n1 takes 90% of the memory of its machine or container. All nodes hold the same data and may be killed together: give them more memory, or lower the Redis budget." } } ] }
   - name: a handler is missing at n1 after a rollback, and at n2 for one minute of a deploy
     interval: 15s
     input_series:

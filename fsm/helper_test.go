@@ -23,7 +23,7 @@ var owner = &wire.Owner{Worker: "w1", Incarnation: 1}
 
 func initCommands() []*wire.Command {
 	return []*wire.Command{
-		{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), ByteBudget: 1 << 40}}},
+		{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), RedisBudget: 1 << 40}}},
 		{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "w1", Name: "n", Nonce: []byte("nonce")}}},
 	}
 }

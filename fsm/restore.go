@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// keptDivisor divides the byte budget. Redis keys up to that size stay in memory, and readable, while their
+// keptDivisor divides the Redis budget. Redis keys up to that size stay in memory, and readable, while their
 // replacement is loaded.
 const keptDivisor = 8
 
@@ -71,7 +71,7 @@ func (f *FSM) restore(m *manifest) error {
 		return err
 	}
 	old := replica{db: f.db}
-	if _, keyBytes := f.store.KeyCount(); keyBytes <= f.store.Cluster().GetByteBudget()/keptDivisor {
+	if _, keyBytes := f.store.KeyCount(); keyBytes <= f.store.Cluster().GetRedisBudget()/keptDivisor {
 		next, err := openReplica(db, m)
 		if err != nil {
 			return err

@@ -122,7 +122,7 @@ func TestViewOutlivesItsDatabase(t *testing.T) {
 
 func TestLargeKeyspaceIsReplacedInPlace(t *testing.T) {
 	f, cmds := onDisk(t, vfs.NewMem(), raft.NewInmemSnapshotStore()), initCommands()
-	cmds[0].GetInitCluster().ByteBudget = 1 << 20
+	cmds[0].GetInitCluster().RedisBudget = 1 << 20
 	set := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("key"), Args: [][]byte{make([]byte, 1<<18)}}
 	apply(t, f, 1, append(cmds, &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1}}},
 		&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: 1, Ops: []*wire.KeyOp{set}}}})...)

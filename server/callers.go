@@ -40,11 +40,11 @@ func (n *Node) openGate(context.Context) error {
 	return nil
 }
 
-// resizeUserPool takes the memory of awake sessions off the users' pool, once a second until the node stops.
+// resizeUserPool takes the memory of the Redis keys off the users' pool, once a second until the node stops.
 func (n *Node) resizeUserPool() {
 	for env.Sleep(n.ctx, n.cfg.Clock, time.Second) == nil {
-		var awakeBytes uint64
-		n.cluster.FSM().View(func(st *store.Reader) { awakeBytes, _ = st.ByteBudget() })
-		n.budget.SetUserBytes(n.cfg.memory().UserBytes(awakeBytes))
+		var keyBytes uint64
+		n.cluster.FSM().View(func(st *store.Reader) { keyBytes, _ = st.RedisBudget() })
+		n.budget.SetUserBytes(n.cfg.memory().UserBytes(keyBytes))
 	}
 }

@@ -30,7 +30,7 @@ func TestSettingsCoverAllCells(t *testing.T) {
 	c := &settingsTest{t: t, ctx: rig.Context(t)}
 	c.testCluster = startCluster(
 		t,
-		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.ByteBudget = byName, c.budget }},
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.RedisBudget = byName, c.budget }},
 	)
 	c.inFirst = c.Admin()
 	// These settings are older than the second cell.
@@ -104,9 +104,9 @@ func (c *settingsTest) checkTokensAndLimits() {
 		t.Errorf("after the revocation of %+v the tokens are %q", change, got)
 	}
 
-	_, err = c.inNext.SetLimits(c.ctx, admin.LimitsChange{ByteBudget: 1 << 28, Identity: &admin.Quota{Sessions: 50}})
+	_, err = c.inNext.SetLimits(c.ctx, admin.LimitsChange{RedisBudget: 1 << 28, Identity: &admin.Quota{Sessions: 50}})
 	rig.Must(t, err)
-	if limits, err := c.inNext.Limits(c.ctx); err != nil || limits.ByteBudget.Limit != 1<<28 || limits.Identity.Sessions != 50 {
+	if limits, err := c.inNext.Limits(c.ctx); err != nil || limits.RedisBudget.Limit != 1<<28 || limits.Identity.Sessions != 50 {
 		t.Errorf("the second cell's limits are %+v, %v", limits, err)
 	}
 	u, err := c.inNext.FinalizeUpgrade(c.ctx)
@@ -237,6 +237,6 @@ func (c *settingsTest) checkStoppedFirstCell(room *baton.Session) {
 	rig.Must(t, c.Open(3))
 	rig.Eventually(t, "the node's configuration has changed the budget", func() bool {
 		limits, err := c.inNext.Limits(c.ctx)
-		return err == nil && limits.ByteBudget.Limit == c.budget
+		return err == nil && limits.RedisBudget.Limit == c.budget
 	})
 }

@@ -123,7 +123,7 @@ type Config struct {
 	NoSpreading bool
 	// TuneGC makes the whole process collect garbage, while the node is open, whenever its heap has
 	// grown by 15 % or 40 MiB, whichever is more, instead of by 100 %. That takes processor time, and
-	// keeps the memory near ByteBudget. It has no effect if the environment sets GOGC or GOMEMLIMIT,
+	// keeps the memory near what is in use. It has no effect if the environment sets GOGC or GOMEMLIMIT,
 	// or the program has called debug.SetGCPercent or debug.SetMemoryLimit. Package cli sets it.
 	TuneGC bool
 	// ConfirmedReads makes this node confirm every query with a majority of the
@@ -162,11 +162,11 @@ type Config struct {
 	// whole cluster: a node that restarts with another value changes it, as
 	// admin.Client.SetLimits does.
 	Lease time.Duration
-	// ByteBudget bounds the total size of the awake sessions, without the items of their collections, and of the
-	// Redis keys, in bytes. Like Lease, it applies to the whole cluster. A new cluster gets a quarter of the
+	// RedisBudget bounds the total size of the Redis keys, which every node holds in memory,
+	// in bytes. Like Lease, it applies to the whole cluster. A new cluster gets a quarter of the
 	// MemoryLimit of its first leader.
-	ByteBudget uint64
-	// DiskBudget is like ByteBudget, but also counts sleeping sessions and items. A new cluster gets a quarter of
+	RedisBudget uint64
+	// DiskBudget is like RedisBudget, but also counts all sessions. A new cluster gets a quarter of
 	// the disk of its first leader.
 	DiskBudget uint64
 	// MemoryLimit is the memory that the node may count on, in bytes. The size of its cache, and what its clients may
@@ -174,7 +174,7 @@ type Config struct {
 	MemoryLimit uint64
 	// SleepAfter is how long a session of this node is idle before it sleeps. It then has no owner and takes no memory,
 	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [handlers.HandleLiveState].
-	// Near ByteBudget sessions sleep sooner. 0: a minute; negative: never.
+	// 0: a minute; negative: never.
 	SleepAfter time.Duration
 	// Backups, if set, gives the cluster a continuous backup, unless its policy has a target or was set by an operator.
 	Backups *Backups

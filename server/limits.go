@@ -23,12 +23,12 @@ type clusterLimit struct {
 }
 
 func clusterLimits(cfg Config) []clusterLimit {
-	leaseUS, byteBudget, diskBudget := uint64(cfg.Lease.Microseconds()), cfg.ByteBudget, cfg.DiskBudget
+	leaseUS, redisBudget, diskBudget := uint64(cfg.Lease.Microseconds()), cfg.RedisBudget, cfg.DiskBudget
 	cfg.Lease = 0
 	return []clusterLimit{{
-		name: "byte-budget", configured: byteBudget, initial: cfg.memory().ByteBudget(),
+		name: "redis-budget", configured: redisBudget, initial: cfg.memory().RedisBudget(),
 		command: func(by string) *wire.Command {
-			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: byteBudget, By: by}}}
+			return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{RedisBudget: redisBudget, By: by}}}
 		},
 		readable: func(v uint64) string { return fmt.Sprint(v) },
 	}, {

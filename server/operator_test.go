@@ -81,7 +81,7 @@ func TestOperatorWithoutASecret(t *testing.T) {
 func TestFullClusterMakesSpace(t *testing.T) {
 	t.Parallel()
 	budget := uint64(20_000)
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.ByteBudget = budget }})
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.DiskBudget = budget }})
 	ctx := rig.Context(t)
 	client, op := c.Client(), c.Admin()
 	open := func() <-chan error {
@@ -93,7 +93,7 @@ func TestFullClusterMakesSpace(t *testing.T) {
 		return done
 	}
 	const session = 2300 // at least what one is charged
-	for l, err := op.Limits(ctx); l.ByteBudget.Used+session < budget; l, err = op.Limits(ctx) {
+	for l, err := op.Limits(ctx); l.DiskBudget.Used+session < budget; l, err = op.Limits(ctx) {
 		rig.Must(t, err)
 		rig.Must(t, <-open())
 	}
@@ -104,7 +104,7 @@ func TestFullClusterMakesSpace(t *testing.T) {
 	}
 	rig.Must(t, <-waits)
 	waits = open()
-	_, err := op.SetLimits(ctx, admin.LimitsChange{ByteBudget: 10 * budget})
+	_, err := op.SetLimits(ctx, admin.LimitsChange{DiskBudget: 10 * budget})
 	rig.Must(t, err)
 	rig.Must(t, <-waits)
 	for _, step := range []struct{ flag, want uint64 }{
@@ -114,7 +114,7 @@ func TestFullClusterMakesSpace(t *testing.T) {
 		rig.Must(t, c.Nodes[0].Close())
 		budget = step.flag
 		rig.Must(t, c.Open(0))
-		if l, err := op.Limits(ctx); err != nil || l.ByteBudget.Limit != step.want {
+		if l, err := op.Limits(ctx); err != nil || l.DiskBudget.Limit != step.want {
 			t.Fatalf("restarted with %d: limits %+v, %v; want %d", step.flag, l, err, step.want)
 		}
 	}

@@ -208,7 +208,7 @@ func TestSubscribersOfAllNodesCount(t *testing.T) {
 	read("$4", "news")
 }
 
-// TestRedisKeysCount: operators see the keys, and what they take of the byte budget and of the
+// TestRedisKeysCount: operators see the keys, and what they take of the Redis budget and of the
 // quota of their prefix, before it is used up.
 func TestRedisKeysCount(t *testing.T) {
 	t.Parallel()
@@ -223,7 +223,7 @@ func TestRedisKeysCount(t *testing.T) {
 		t.Fatal(got)
 	}
 	l, err := op.SetLimits(ctx, admin.LimitsChange{Keys: &admin.KeyQuota{Prefix: "k", Limit: 2 * size}})
-	if err != nil || l.ByteBudget.Used < size || len(l.Keys) != 1 || l.Keys[0].Limit != 2*size || l.Keys[0].Used < size {
+	if err != nil || l.RedisBudget.Used < size || len(l.Keys) != 1 || l.Keys[0].Limit != 2*size || l.Keys[0].Used < size {
 		t.Errorf("limits: %+v, %v", l, err)
 	}
 	if got := client.do("SET k2 " + strings.Repeat("x", size)); !strings.HasPrefix(got, "-OOM") {
@@ -231,7 +231,7 @@ func TestRedisKeysCount(t *testing.T) {
 	}
 	rig.Eventually(t, "status counts the key", func() bool {
 		st, err := op.Status(ctx)
-		return err == nil && st.Keys == 1 && st.ByteBudget.Used >= size
+		return err == nil && st.Keys == 1 && st.RedisBudget.Used >= size
 	})
 	rig.Eventually(t, "so do the metrics", func() bool {
 		resp, err := http.Get("http://" + c.Nodes[0].HTTPAddr() + "/metrics")
@@ -239,7 +239,7 @@ func TestRedisKeysCount(t *testing.T) {
 		defer resp.Body.Close()
 		page, err := io.ReadAll(resp.Body)
 		rig.Must(t, err)
-		_, after, _ := strings.Cut(string(page), "baton_byte_budget_bytes{what=\"used\"} ")
+		_, after, _ := strings.Cut(string(page), "baton_redis_budget_bytes{what=\"used\"} ")
 		line, _, _ := strings.Cut(after, "\n")
 		used, err := strconv.ParseFloat(line, 64)
 		return err == nil && used >= size && strings.Contains(string(page), "\nbaton_keys 1\n") &&

@@ -62,11 +62,11 @@ func (n *Node) watchDisk(context.Context) error {
 	return nil
 }
 
-// checkMemory warns if the node's memory is too small for the cluster's byte budget.
+// checkMemory warns if the node's memory is too small for the cluster's Redis budget.
 func (n *Node) checkMemory(context.Context) error {
 	if s := n.storage(); s.MemoryBytes != 0 && s.MemoryBytes < s.MemoryNeededBytes {
 		n.cfg.Log.Warn(
-			"this node's memory is too small for the cluster's byte budget: give it more, or see `baton settings set byte-budget`",
+			"this node's memory is too small for the cluster's Redis budget: give it more, or see `baton settings set redis-budget`",
 			"memory_bytes",
 			s.MemoryBytes,
 			"needed_bytes",
@@ -93,7 +93,7 @@ func (n *Node) storage() admin.Storage {
 	}
 	_, s.DiskFreeBytes, _ = n.cfg.measureDisk()
 	n.cluster.FSM().View(func(st *store.Reader) {
-		s.MemoryNeededBytes = n.cfg.memory().Needed(st.Cluster().GetByteBudget())
+		s.MemoryNeededBytes = n.cfg.memory().Needed(st.Cluster().GetRedisBudget())
 		s.Erasure.Swept, s.Erasure.SweptIndex = st.Erasure().GetSwept(), st.Erasure().GetSweptIndex()
 	})
 	return s

@@ -40,7 +40,7 @@ func (s *Store) BecomeEmptyCell(other *Store, name string) error {
 	tx.RaiseEpochs(other.Epochs())
 	tx.AdvanceTime(other.TimeUS())
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
-		row.ClusterId, row.ByteBudget, row.FeatureLevel, row.LeaseUs = from.ClusterId, from.ByteBudget, from.FeatureLevel, from.LeaseUs
+		row.ClusterId, row.RedisBudget, row.FeatureLevel, row.LeaseUs = from.ClusterId, from.RedisBudget, from.FeatureLevel, from.LeaseUs
 		row.DiskBudget, row.Keys, row.WallClock = from.DiskBudget, from.Keys, from.WallClock
 	})
 	if own.Id == wire.FirstCell {

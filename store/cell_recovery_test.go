@@ -456,7 +456,7 @@ func TestRestoredFirstCellRegainsItsSettings(t *testing.T) {
 	for _, empty := range []bool{false, true} {
 		c, inFirst, _ := newSplitTrio(t)
 		backup := c.save()[0]
-		c.must(0, &wire.SetLimits{ByteBudget: 1 << 33})
+		c.must(0, &wire.SetLimits{RedisBudget: 1 << 33})
 		c.must(0, &wire.SetCellState{Cell: 2, State: wire.CellState_CELL_STATE_LEAVING})
 		c.exchange()
 		c.load(0, backup)
@@ -471,9 +471,9 @@ func TestRestoredFirstCellRegainsItsSettings(t *testing.T) {
 		c.expect(wire.Code_RETRY, 0, partial)
 		c.reconcile(nil)
 		first := c.cells[0]
-		if first.Cluster().ByteBudget != 1<<33 || first.Cells().List().Member(2).GetState() != wire.CellState_CELL_STATE_LEAVING ||
+		if first.Cluster().RedisBudget != 1<<33 || first.Cells().List().Member(2).GetState() != wire.CellState_CELL_STATE_LEAVING ||
 			first.Cells().Own().SlotCount() != 2048 || first.HasSession(inFirst) == empty {
-			t.Errorf("the first cell has the budget %d, and the record %v", first.Cluster().ByteBudget, first.Cells().Own())
+			t.Errorf("the first cell has the budget %d, and the record %v", first.Cluster().RedisBudget, first.Cells().Own())
 		}
 	}
 }

@@ -160,7 +160,7 @@ func TestMessagesOfEndedSendersAreBounded(t *testing.T) {
 	w := newTwoCells(t, "s0", "s1")
 	w.move("s1")
 	s := w.from.s
-	w.mustApply(w.from, &wire.SetLimits{ByteBudget: 8 << 20})
+	w.mustApply(w.from, &wire.SetLimits{DiskBudget: 64 << 20})
 	send := func(to string) wire.Code {
 		r := s.Row("s0")
 		cmd := &wire.Write{
@@ -335,7 +335,7 @@ func TestExpectSlotsRefusals(t *testing.T) {
 	}
 	refuse(wire.Code_BAD_REQUEST, &wire.ExpectSlots{Handoff: &wire.Handoff{Generation: 1, Target: 1, First: 1, Count: wire.Slots}})
 	refuse(wire.Code_UPGRADE_NOT_FINAL, &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel + 1})
-	refuse(wire.Code_BUDGET_EXCEEDED, &wire.ExpectSlots{Handoff: h, Bytes: wire.ByteBudgetDefault + 1})
+	refuse(wire.Code_BUDGET_EXCEEDED, &wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault + 1})
 	w.mustApply(c, &wire.ExpectSlots{Handoff: h})
 	offset := c.s.WallClock().GetOffsetUs()
 	w.mustApply(c, &wire.SyncTime{ReplacesUs: offset, OffsetUs: offset + 2*wire.TimeJumpMax.Microseconds(), Several: true})

@@ -119,7 +119,7 @@ func applyBindClose(tx *state.Tx, c *wire.BindClose, res *wire.Result) {
 		res.Code = wire.Code_OTHER_CELL
 	case bound != nil:
 		res.Duplicate, res.Epoch = true, bound.FirstEpoch
-	case firstEpoch == 0 && (used >= missingKeyBytesMax || tx.WouldExceedBudgets(wire.RecordOverheadBytes, wire.RecordOverheadBytes)):
+	case firstEpoch == 0 && (used >= missingKeyBytesMax || tx.WouldExceedBudget(wire.RecordOverheadBytes)):
 		// There is nothing to close, so the lack of a record is no reason to refuse.
 	case firstEpoch != 0 && used >= closeKeyBytesMax:
 		res.Code = wire.Code_TOO_MANY_KEYS

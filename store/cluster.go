@@ -27,7 +27,7 @@ func applyInitCluster(tx *state.Tx, c *wire.InitCluster, res *wire.Result) {
 		return
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
-		row.ClusterId, row.ByteBudget = c.GetClusterId(), cmp.Or(c.GetByteBudget(), wire.ByteBudgetDefault)
+		row.ClusterId, row.RedisBudget = c.GetClusterId(), cmp.Or(c.GetRedisBudget(), wire.RedisBudgetDefault)
 		row.DiskBudget = cmp.Or(c.GetDiskBudget(), wire.DiskBudgetDefault)
 		row.FeatureLevel, row.LeaseUs = c.GetFeatureLevel(), state.ClampLease(c.GetLeaseUs())
 	})
@@ -61,7 +61,7 @@ func applySetLease(tx *state.Tx, c *wire.SetLease, res *wire.Result) {
 func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 	old, keys := tx.Cluster(), c.GetKeyQuota()
 	next := limits{
-		cmp.Or(c.GetByteBudget(), old.GetByteBudget()), cmp.Or(c.GetDiskBudget(), old.GetDiskBudget()),
+		cmp.Or(c.GetRedisBudget(), old.GetRedisBudget()), cmp.Or(c.GetDiskBudget(), old.GetDiskBudget()),
 		old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()), cmp.Or(c.GetEraseWithinUs(), old.GetEraseWithinUs()),
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
 		c.GetFirstTuning().With(old.GetTuning()).With(c.GetTuning()),
@@ -82,7 +82,7 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 
 // namesLimit reports whether the command has a value for any limit.
 func namesLimit(c *wire.SetLimits) bool {
-	return cmp.Or(c.GetByteBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) != 0 ||
+	return cmp.Or(c.GetRedisBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) != 0 ||
 		c.GetIdentityQuota() != nil || c.GetAddressQuota() != nil || c.GetKeyQuota() != nil ||
 		c.GetTuning() != nil || c.GetFirstTuning() != nil
 }
@@ -95,9 +95,9 @@ func isValidEraseWithin(us uint64) bool {
 // of a session's collections, the deadline for erasing deleted data, the quotas for each identity and client address,
 // and the tuning of the nodes.
 type limits struct {
-	byteBudget, diskBudget, leaseUS, itemBytesMax, eraseWithinUS uint64
-	identity, address                                            *wire.Quota
-	tuning                                                       *wire.Tuning
+	redisBudget, diskBudget, leaseUS, itemBytesMax, eraseWithinUS uint64
+	identity, address                                             *wire.Quota
+	tuning                                                        *wire.Tuning
 }
 
 // set stores the limits in the replicated state, and reports whether any of them has changed. A quota whose fields are
@@ -109,13 +109,13 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 		}
 	}
 	old := tx.Cluster()
-	if old.ByteBudget == l.byteBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
+	if old.RedisBudget == l.redisBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
 		old.EraseWithinUs == l.eraseWithinUS && proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) &&
 		proto.Equal(old.Tuning, l.tuning) {
 		return false
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
-		row.ByteBudget, row.LeaseUs, row.IdentityQuota, row.AddressQuota = l.byteBudget, l.leaseUS, l.identity, l.address
+		row.RedisBudget, row.LeaseUs, row.IdentityQuota, row.AddressQuota = l.redisBudget, l.leaseUS, l.identity, l.address
 		row.DiskBudget, row.ItemBytesMax, row.EraseWithinUs = l.diskBudget, l.itemBytesMax, l.eraseWithinUS
 		row.Tuning = l.tuning
 	})

@@ -39,7 +39,7 @@ func TestShortOfDisk(t *testing.T) {
 			h.ok(fenceCmd(h.owner(w)))
 		}
 		refused := h.do(h.openCmd("s", "w3")).Code == wire.Code_BUDGET_EXCEEDED
-		if refused != c.short || h.s.IsShortOfDisk() != c.short || (h.s.BudgetLeft() <= 0) != c.short {
+		if refused != c.short || h.s.IsShortOfDisk() != c.short || (h.s.RedisBytesLeft() <= 0) != c.short {
 			t.Errorf("%+v: an Open is refused: %v", c, refused)
 		}
 	}

@@ -20,7 +20,7 @@ func fill(b testing.TB, s *Store, n int) *Store {
 			}
 		}
 	}
-	apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), ByteBudget: 1 << 40}}},
+	apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), DiskBudget: 1 << 40}}},
 		registerCmd("w1", "n", 0))
 	o := &wire.Owner{Worker: "w1", Incarnation: 1}
 	var changes []*wire.Change

@@ -31,7 +31,7 @@ type harness struct {
 func newHarness(t *testing.T) *harness {
 	h := &harness{t: t, s: newTestStore()}
 	h.ok(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("cluster"), ByteBudget: 1 << 30, FeatureLevel: wire.FeatureLevel,
+		ClusterId: []byte("cluster"), RedisBudget: 1 << 30, FeatureLevel: wire.FeatureLevel,
 	}}})
 	h.voters("w1", "w2", "w3")
 	for _, id := range []string{"w1", "w2", "w3"} {
@@ -117,7 +117,7 @@ func (h *harness) edit(change func(tx *state.Tx)) {
 	h.s.edit(change)
 }
 
-// useUpBudget leaves space for the given bytes in the byte budget.
+// useUpBudget leaves space for the given bytes in the disk budget.
 func (h *harness) useUpBudget(spare uint64) { h.ok(limitsCmd(h.s.RowBytes() + spare)) }
 
 func (h *harness) tick(us uint64) {
@@ -166,7 +166,7 @@ func fenceCmd(o *wire.Owner) *wire.Command {
 }
 
 func limitsCmd(budget uint64) *wire.Command {
-	return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: budget, By: "by"}}}
+	return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: budget, By: "by"}}}
 }
 
 func actCmd(session, act string) *wire.Command {

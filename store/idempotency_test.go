@@ -106,17 +106,15 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 	h.ok(h.keyedCmd("s", "ada", "new", "x"))
 }
 
-// One token calls one session, with replies of 2 KiB. The byte budget is that of nodes with 512 MiB, and would hold fewer
-// than two thirds of the replies. With -short, all sizes are a tenth.
+// One token calls one session, with replies of 2 KiB. With -short, all sizes are a tenth.
 func TestRecordsOfATokenTakeAQuarterOfTheDisk(t *testing.T) {
 	const replyBytes = 2 << 10
-	calls, byteBudget := 96_000, uint64(128<<20)
+	calls := 96_000
 	if testing.Short() {
-		calls, byteBudget = calls/10, byteBudget/10
+		calls /= 10
 	}
 	h := newHarness(t)
 	h.attached()
-	h.ok(limitsCmd(byteBudget))
 	h.setDiskBudget(4 * uint64(calls) * (replyBytes + wire.RecordOverheadBytes))
 	call := func(token string, key int, want wire.Code) {
 		t.Helper()
@@ -130,9 +128,6 @@ func TestRecordsOfATokenTakeAQuarterOfTheDisk(t *testing.T) {
 	}
 	for key := range calls {
 		call("shop", key, wire.Code_OK)
-	}
-	if used, _ := h.s.ByteBudget(); used > 4*replyBytes {
-		t.Errorf("%d bytes count as memory", used)
 	}
 	call("shop", calls, wire.Code_TOO_MANY_KEYS)
 	call("shop", 0, wire.Code_OK) // a retry

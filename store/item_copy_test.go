@@ -146,8 +146,8 @@ func TestHandoffEndsWithoutTheCopiedSession(t *testing.T) {
 	cells, r := w.from.s.Cells(), w.from.s.Row("s0")
 	late := &wire.ImportSessions{Pieces: []*wire.ItemPiece{cells.NextChanges(w.from.s.Header("s0"), cells.ItemCopy("s0"), 200).ItemPiece}}
 	cells.Address(late, w.handoff)
-	if warm, _ := w.to.s.ByteBudget(); warm != 0 || w.to.s.RowBytes() == 0 {
-		t.Fatalf("staged items count %d of %d bytes against the byte budget", warm, w.to.s.RowBytes())
+	if w.to.s.RowBytes() == 0 {
+		t.Fatal("staged items do not count against the disk budget")
 	}
 	w.mustApply(w.from, &wire.CloseSession{Session: "s0", Epoch: r.Epoch, Owner: r.Owner})
 	w.mustApply(w.from, &wire.CedeSlots{Handoff: w.handoff})

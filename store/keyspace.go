@@ -17,7 +17,7 @@ func applyKeyWrite(tx *state.Tx, c *wire.KeyWrite, res *wire.Result) {
 	if len(c.GetOps()) > 0 {
 		tx.NoteWriter(state.Writer{Prefix: string(c.GetUser())})
 	}
-	res.Keys, res.Code = tx.Keyspace().Apply(c, tx.Position(), tx.TimeUS(), tx.BudgetLeft())
+	res.Keys, res.Code = tx.Keyspace().Apply(c, tx.Position(), tx.TimeUS(), tx.RedisBytesLeft())
 }
 
 // publishes reports whether the KeyWrite in c contains a Redis PUBLISH. Followers must then learn of the commit at

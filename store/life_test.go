@@ -176,7 +176,7 @@ func TestRecoveryWaitsForRevocations(t *testing.T) {
 // P9, S9: the keys of closes are bounded, but full budgets refuse none.
 func TestKeysOfClosesAreBounded(t *testing.T) {
 	c, id, _ := newSplitTrio(t)
-	c.must(0, &wire.SetLimits{ByteBudget: 1, DiskBudget: 1, By: "by"})
+	c.must(0, &wire.SetLimits{DiskBudget: 1, By: "by"})
 	bind := func(i int) *wire.BindClose {
 		return &wire.BindClose{Session: id, FirstEpoch: c.cells[0].Row(id).FirstEpoch, Key: wire.NewKeyedClose(id, nil, fmt.Sprint(i))}
 	}

@@ -181,7 +181,7 @@ type listedStore struct {
 
 func newListedStore(t testing.TB, s *Store) listedStore {
 	l := listedStore{s, t}
-	l.apply(commandOf(&wire.InitCluster{ClusterId: []byte("c"), ByteBudget: 1 << 40}), registerCmd("w1", "n", 0))
+	l.apply(commandOf(&wire.InitCluster{ClusterId: []byte("c"), DiskBudget: 1 << 40}), registerCmd("w1", "n", 0))
 	return l
 }
 

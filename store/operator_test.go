@@ -46,8 +46,8 @@ func TestPagesGoOn(t *testing.T) {
 	}
 }
 
-// TestByteBudgetChanges fills a cluster, and makes space by raising the budget.
-func TestByteBudgetChanges(t *testing.T) {
+// TestDiskBudgetChanges fills a cluster, and makes space by raising the budget.
+func TestDiskBudgetChanges(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")
 	h.refuse(wire.Code_BAD_REQUEST, limitsCmd(0))

@@ -23,11 +23,11 @@ func waitsForSender(cells Cells, c *wire.Command) bool {
 }
 
 // sendsToBackloggedCell reports whether one of a Write's messages is for another cell for which too many messages wait
-// already. Once all outgoing messages take an eighth of the cluster's byte budget, each cell is limited to an equal
-// part of that eighth. A limit for each sender would not keep the messages for a cell that is down from using up the
+// already. Once all outgoing messages take a 64th of the cluster's disk budget, each cell is limited to an equal
+// part of that amount. A limit for each sender would not keep the messages for a cell that is down from using up the
 // budget, because messages outlive their senders (P9).
 func sendsToBackloggedCell(tx *state.Tx, sends []*wire.Message) bool {
-	cells, limit := tx.Cells(), tx.Cluster().GetByteBudget()/8
+	cells, limit := tx.Cells(), tx.Cluster().GetDiskBudget()/64
 	if cells.OutgoingBytes() <= limit {
 		return false
 	}

@@ -45,10 +45,9 @@ type generator struct {
 
 func newGenerator(t *rapid.T) *generator {
 	g := &generator{t: t, s: newTestStore(), replica: newTestStore(), twin: newTwin()}
-	budget := rapid.SampledFrom([]uint64{1 << 30, 3 * (wire.SessionBytesFixed + 400)}).Draw(t, "budget")
-	disk := rapid.SampledFrom([]uint64{1 << 31, 1 << 31, 3 * (wire.SessionBytesFixed + 600)}).Draw(t, "disk budget")
+	disk := rapid.SampledFrom([]uint64{1 << 31, 450 * wire.PushHistoryDivisor, 3 * (wire.SessionBytesFixed + 600)}).Draw(t, "disk budget")
 	g.apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("c"), ByteBudget: budget, DiskBudget: disk, FeatureLevel: wire.OldestLevel,
+		ClusterId: []byte("c"), RedisBudget: 1 << 30, DiskBudget: disk, FeatureLevel: wire.OldestLevel,
 	}}}, registerCmd("w1", "a", 0), registerCmd("w2", "b", 0), registerCmd("w3", "c", 0))
 	return g
 }
@@ -97,8 +96,8 @@ func (g *generator) step() {
 		g.twin.servers(g.index, voters)
 	}
 	checkInvariants(g.t, g.s)
-	if used, _ := g.s.ByteBudget(); used != g.twin.cluster.BytesUsed-g.twin.cluster.ColdBytes {
-		g.t.Fatalf("the byte budget counts %d bytes", used)
+	if used, _ := g.s.DiskBudget(); used != g.twin.cluster.BytesUsed {
+		g.t.Fatalf("the disk budget counts %d bytes", used)
 	}
 	switch rapid.IntRange(0, 9).Draw(g.t, "then") {
 	case 9:
@@ -310,8 +309,8 @@ func (g *generator) command() *wire.Command {
 	case "lease":
 		return leaseCmd(1000 * rapid.SampledFrom([]uint64{0, 200, 1000, 5000, 5001}).Draw(g.t, "lease"))
 	case "limits":
-		cmd := limitsCmd(g.s.Cluster().ByteBudget + g.number("more", 1))
-		cmd.GetSetLimits().DiskBudget = g.number("disk", 1) * (g.s.Cluster().DiskBudget + 1)
+		cmd := limitsCmd(g.number("disk", 1) * (g.s.Cluster().DiskBudget + 1))
+		cmd.GetSetLimits().RedisBudget = g.s.Cluster().RedisBudget + g.number("more", 1)
 		quota := &wire.Quota{Sessions: g.number("sessions", 2), Bytes: g.number("bytes", 3) * 1500}
 		cmd.GetSetLimits().ItemBytesMax = g.number("item bytes", 3) * 150
 		switch g.pick("of", "", "identity", "address") {

@@ -39,9 +39,9 @@ type Recovery struct {
 	// operators.
 	WallUS int64
 	By     string
-	// ByteBudget and DiskBudget are the new cluster's limits on the bytes that nodes may hold in memory and on disk. 0
+	// RedisBudget and DiskBudget are the new cluster's limits on the bytes of the Redis keys, and of all data. 0
 	// keeps the former limit.
-	ByteBudget, DiskBudget uint64
+	RedisBudget, DiskBudget uint64
 	// NoBackups removes the destination from the backup policy. Set it for a copy of a cluster, which must not upload
 	// to the backup storage of the original.
 	NoBackups bool
@@ -84,7 +84,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	tx.RaiseEpochs(next + state.EpochLeap)
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.ClusterId = b.ClusterID
-		row.ByteBudget = cmp.Or(b.ByteBudget, row.ByteBudget)
+		row.RedisBudget = cmp.Or(b.RedisBudget, row.RedisBudget)
 		row.DiskBudget = cmp.Or(b.DiskBudget, row.DiskBudget)
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
 		if newCluster {

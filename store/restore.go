@@ -66,7 +66,7 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 		res.Code = code
 	case c.GetItemBytes() > tx.ItemBytesMax():
 		res.Code = wire.Code_COLLECTIONS_FULL
-	case tx.WouldExceedBudgets(size, size):
+	case tx.WouldExceedBudget(size):
 		res.Code = wire.Code_BUDGET_EXCEEDED
 	case c.GetDryRun():
 		res.Epoch = v.Replaces
@@ -187,7 +187,7 @@ func checkPageFits(tx *state.Tx, v *state.Restore, page *wire.RestorePage) wire.
 		return wire.Code_TOO_MANY
 	case v.Draft.StateBytes()+added > wire.StateBytesMax+timers*state.TimerStateFreeBytes: // see recordsFailureOnly
 		return wire.Code_STATE_TOO_LARGE
-	case tx.WouldExceedBudgets(plan.grown+added, plan.grown+added):
+	case tx.WouldExceedBudget(plan.grown + added):
 		return wire.Code_BUDGET_EXCEEDED
 	}
 	return wire.Code_OK

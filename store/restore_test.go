@@ -63,8 +63,8 @@ func (h *harness) stageAll(r *testRestore) []*wire.Command {
 func TestRestoredSessionAppearsAtOnce(t *testing.T) {
 	h, r := newHarness(t), newRestore(false)
 	h.stageAll(r)
-	if used, _ := h.s.ByteBudget(); h.s.HasSession("s") || used != 0 || h.s.RowBytes() == 0 {
-		t.Fatalf("a draft counts only against the disk budget: %d of %d bytes", used, h.s.RowBytes())
+	if h.s.HasSession("s") || h.s.RowBytes() == 0 {
+		t.Fatalf("a draft must be invisible, and count against the disk budget: %d bytes", h.s.RowBytes())
 	}
 	h.refuse(wire.Code_CHANGE_MISMATCH, with(r.end(false), func(c *wire.Command) { c.GetEndRestore().Pages++ }))
 	h.ok(r.end(false))

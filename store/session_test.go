@@ -92,7 +92,7 @@ func TestInitClusterOnce(t *testing.T) {
 		wire.Code_ALREADY_INITIALISED,
 		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("other")}}},
 	)
-	if got := h.s.Cluster(); string(got.ClusterId) != "cluster" || got.ByteBudget != 1<<30 {
+	if got := h.s.Cluster(); string(got.ClusterId) != "cluster" || got.RedisBudget != 1<<30 {
 		t.Fatalf("cluster row %v", got)
 	}
 }

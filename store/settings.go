@@ -88,7 +88,7 @@ func adoptLimits(tx *state.Tx, p *wire.Settings) {
 		tx.Keyspace().SetQuota(&wire.KeyQuota{Prefix: q.GetPrefix(), Bytes: q.GetBytes()})
 	}
 	next := limits{
-		p.GetByteBudget(), p.GetDiskBudget(), state.ClampLease(p.GetLeaseUs()), p.GetItemBytesMax(), p.GetEraseWithinUs(),
+		p.GetRedisBudget(), p.GetDiskBudget(), state.ClampLease(p.GetLeaseUs()), p.GetItemBytesMax(), p.GetEraseWithinUs(),
 		p.GetIdentityQuota(), p.GetAddressQuota(), p.GetTuning(),
 	}
 	if next.set(tx) {

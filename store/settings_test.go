@@ -107,7 +107,7 @@ func TestSettingsChangeOnlyInTheFirstCell(t *testing.T) {
 		revokeCmd("", "ada", 5, 0), revokeCmd("", "ada", 7, 0), revokeCmd("", "eve", 5, 0), liftIdentityCmd("eve"), setTrustCmd(1), lockOutCmd(2, 3, 9),
 		{Kind: &wire.Command_SetLease{SetLease: &wire.SetLease{LeaseUs: wire.LeaseUSMax}}},
 		commandOf(&wire.SetLimits{Tuning: &wire.Tuning{TargetVoters: 5, Spread: new(false)}}),
-		{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: 7, IdentityQuota: &wire.Quota{Sessions: 1}, AddressQuota: &wire.Quota{Bytes: 2}}}},
+		{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{RedisBudget: 7, IdentityQuota: &wire.Quota{Sessions: 1}, AddressQuota: &wire.Quota{Bytes: 2}}}},
 	} {
 		other.apply(wire.Code_OTHER_CELL, cmd)
 		first.apply(wire.Code_OK, cmd)

@@ -80,17 +80,18 @@ func TestSleepingSessionIsNotLost(t *testing.T) {
 	}
 }
 
-func TestBudgetsOfSleepingSessionsAndItems(t *testing.T) {
+func TestSessionsCountOnlyAgainstTheDiskBudget(t *testing.T) {
 	h, large := newHarness(t), strings.Repeat("x", 10_000)
+	h.ok(commandOf(&wire.SetLimits{RedisBudget: 1}))
 	h.open("idle", "w1")
 	h.open("s", "w1")
-	h.useUpBudget(100)
-	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("new", "w1"))
 	h.ok(h.collectionsCmd(appendTo(nil, "l", large)))
-	h.ok(h.sleepCmd("idle"))
-	h.open("new", "w1")
+	if left := h.s.RedisBytesLeft(); left != 1 {
+		t.Errorf("%d bytes are left for Redis keys, want 1", left)
+	}
 
-	h.ok(commandOf(&wire.SetLimits{ByteBudget: 1 << 30, DiskBudget: h.s.RowBytes() + 100}))
+	h.useUpBudget(100)
+	h.ok(h.sleepCmd("idle"))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("further", "w1"))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.collectionsCmd(appendTo(h.s.Header("s").Collection("l"), "l", large)))
 	h.ok(h.collectionsCmd(&wire.CollectionChange{Name: "l", List: true, Clear: true, Last: 1}))
@@ -128,7 +129,7 @@ func TestLowDiskRefusesGrowth(t *testing.T) {
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.writeCmd("s", "c", 2, 1, put("l", "v")))
 	h.ok(h.writeCmd("s", "c", 2, 1, del("k")))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("new", "w1"))
-	if h.s.BudgetLeft() > 0 {
+	if h.s.RedisBytesLeft() > 0 {
 		t.Error("Redis keys may grow")
 	}
 	h.ok(report("w2", false))

@@ -99,7 +99,7 @@ func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
 		res.Code = wire.Code_RETRY
 	case c.GetFeatureLevel() > tx.FeatureLevel():
 		res.Code = wire.Code_UPGRADE_NOT_FINAL
-	case tx.WouldExceedBudgets(int(c.GetDiskBytes()), int(c.GetDiskBytes())-int(c.GetBytes())):
+	case tx.WouldExceedBudget(int(c.GetDiskBytes())):
 		res.Code = wire.Code_BUDGET_EXCEEDED
 	default:
 		tx.UpdateLink(h.GetSource(), func(l *wire.CellLink) { l.Expected = h.GetGeneration() })

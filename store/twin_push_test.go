@@ -42,7 +42,7 @@ func (w *twin) dropPushes() {
 	})
 	size := uint64(0)
 	for _, p := range slices.Backward(history) {
-		if size += uint64(len(p.Payload) + len(p.Recipient) + 128); size <= w.cluster.ByteBudget/16 && p.untilUS >= w.entryTime() {
+		if size += uint64(len(p.Payload) + len(p.Recipient) + 128); size <= w.cluster.DiskBudget/64 && p.untilUS >= w.entryTime() {
 			continue
 		}
 		w.pushes = slices.DeleteFunc(w.pushes, func(other twinPush) bool { return other == p })

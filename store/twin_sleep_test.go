@@ -35,15 +35,5 @@ func twinItemBytes(r *wire.SessionRow) (n uint64) {
 	return n
 }
 
-func twinColdBytes(r *wire.SessionRow) uint64 {
-	if r.Owner.Worker == "" {
-		return r.Bytes
-	}
-	return twinItemBytes(r)
-}
-
-// lacksSpace reports whether n more bytes that are not cold exceed a budget.
-func (w *twin) lacksSpace(n uint64) bool {
-	used := w.cluster.BytesUsed + n
-	return used > w.cluster.DiskBudget || used-w.cluster.ColdBytes > w.cluster.ByteBudget
-}
+// lacksSpace reports whether n more bytes exceed the disk budget.
+func (w *twin) lacksSpace(n uint64) bool { return w.cluster.BytesUsed+n > w.cluster.DiskBudget }

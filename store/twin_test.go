@@ -40,10 +40,10 @@ type twin struct {
 // twinCluster holds the values that belong to no session.
 type twinCluster struct {
 	*wire.ClusterRow
-	Position, TimeUs, Epochs, BytesUsed, ColdBytes uint64
-	JoinTokens                                     []*wire.JoinToken
-	Trust                                          *wire.Trust
-	ApiTokens                                      []*wire.APIToken
+	Position, TimeUs, Epochs, BytesUsed uint64
+	JoinTokens                          []*wire.JoinToken
+	Trust                               *wire.Trust
+	ApiTokens                           []*wire.APIToken
 }
 
 func newTwin() *twin {
@@ -95,7 +95,7 @@ func (w *twin) servers(index uint64, voters []string) {
 
 // account computes the charge of every row.
 func (w *twin) account() {
-	w.cluster.BytesUsed, w.cluster.ColdBytes = 0, 0
+	w.cluster.BytesUsed = 0
 	for _, r := range w.sessions {
 		r.StateBytes, r.OutboxPushes = 0, uint32(len(r.Outbox))
 		for _, c := range r.State {
@@ -127,7 +127,6 @@ func (w *twin) account() {
 			r.Bytes += uint64(len(l.Name)+64) + l.Bytes
 		}
 		w.cluster.BytesUsed += r.Bytes
-		w.cluster.ColdBytes += twinColdBytes(r)
 	}
 	for _, m := range w.messages {
 		w.cluster.BytesUsed += uint64(len(m.Payload) + 1024)
@@ -135,7 +134,6 @@ func (w *twin) account() {
 	for _, v := range w.records {
 		size := twinRecordBytes(&wire.Reply{Message: v.Message, Payload: v.Payload})
 		w.cluster.BytesUsed += size
-		w.cluster.ColdBytes += size
 	}
 	for _, c := range w.closed {
 		w.cluster.BytesUsed += uint64(len(c.Session) + len(c.Nonce) + 64)
@@ -200,7 +198,7 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		if w.cluster.ClusterId != nil {
 			return code(wire.Code_ALREADY_INITIALISED)
 		}
-		w.cluster.ClusterId, w.cluster.ByteBudget = k.InitCluster.ClusterId, k.InitCluster.ByteBudget
+		w.cluster.ClusterId, w.cluster.RedisBudget = k.InitCluster.ClusterId, k.InitCluster.RedisBudget
 		w.cluster.FeatureLevel = k.InitCluster.FeatureLevel
 		w.cluster.LeaseUs, w.cluster.DiskBudget = 1_000_000, k.InitCluster.DiskBudget
 		return code(wire.Code_OK)
@@ -335,11 +333,11 @@ func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
 		w.cluster.ItemBytesMax = c.ItemBytesMax
 	}
 	w.cluster.DiskBudget = cmp.Or(c.DiskBudget, w.cluster.DiskBudget)
-	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.ItemBytesMax == 0 && c.IdentityQuota == nil && c.AddressQuota == nil {
+	if c.RedisBudget == 0 && c.DiskBudget == 0 && c.ItemBytesMax == 0 && c.IdentityQuota == nil && c.AddressQuota == nil {
 		return code(wire.Code_BAD_REQUEST)
 	}
-	if c.ByteBudget != 0 {
-		w.cluster.ByteBudget = c.ByteBudget
+	if c.RedisBudget != 0 {
+		w.cluster.RedisBudget = c.RedisBudget
 	}
 	set := func(to **wire.Quota, q *wire.Quota) {
 		if q != nil {
@@ -906,18 +904,17 @@ func (w *twin) sendsLittle(c *wire.Write) bool {
 	return bytes <= 8192 && !opens
 }
 
-// checkSpace checks the byte budget and the quotas after the changes of a Write.
+// checkSpace checks the disk budget and the quotas after the changes of a Write.
 func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, deletes bool) wire.Code {
 	w.account()
 	node, used := c.GetNode(), w.cluster.BytesUsed
 	for _, m := range c.Sends {
 		used += uint64(len(m.Payload) + 1024)
 	}
-	warm := used - w.cluster.ColdBytes
 	if node.GetRecord() != nil {
 		used += twinRecordBytes(c.Reply)
 	}
-	over := used > old.BytesUsed && used > w.cluster.DiskBudget || warm > old.BytesUsed-old.ColdBytes && warm > w.cluster.ByteBudget
+	over := used > old.BytesUsed && used > w.cluster.DiskBudget
 	if c.GetHook().GetUpgrade() { // it may exceed the budgets by 4 KiB, and has no quota
 		if over && used > old.BytesUsed+4096 {
 			return wire.Code_BUDGET_EXCEEDED

@@ -105,8 +105,7 @@ type writePlan struct {
 	// those values.
 	grown   int
 	isExact bool
-	// itemBytes is the part of grown that is due to the items of the session's lists and maps. These bytes count
-	// against the disk budget, but not against the budget for memory.
+	// itemBytes is the part of grown that is due to the items of the session's lists and maps.
 	itemBytes int
 	// overdraft is set if the Write only deletes, and the record of its idempotency key exceeds the cluster's budgets.
 	// The record is stored nevertheless, so that a full cluster can be emptied.
@@ -242,14 +241,14 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 	}
 	switch record := state.RecordCharge(c.GetReply()); {
 	case c.GetHook().GetUpgrade():
-		if grown+sent > upgradeAllowance && tx.WouldExceedBudgets(grown+sent, p.itemBytes) {
+		if grown+sent > upgradeAllowance && tx.WouldExceedBudget(grown+sent) {
 			return wire.Code_BUDGET_EXCEEDED
 		}
-	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+record, p.itemBytes+record):
+	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudget(grown+sent+record):
 		return wire.Code_BUDGET_EXCEEDED
 	case isDeletion(tx, c), c.GetNode().GetRefused():
 	case s.Closing && fitsClosingAllowance(tx, c): // the session frees its space only after the close hooks of its streams
-	case tx.WouldExceedBudgets(grown+sent, p.itemBytes):
+	case tx.WouldExceedBudget(grown + sent):
 		return wire.Code_BUDGET_EXCEEDED
 	case !s.Closing && !c.GetClose() && tx.WouldExceedQuota(s, grown):
 		return wire.Code_QUOTA_EXCEEDED

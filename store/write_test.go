@@ -342,9 +342,9 @@ func TestAck(t *testing.T) {
 	}
 }
 
-// S9: over the byte budget, commands that grow the tables are refused; control commands
+// S9: over the disk budget, commands that grow the tables are refused; control commands
 // and deletes never are.
-func TestByteBudget(t *testing.T) {
+func TestDiskBudget(t *testing.T) {
 	h := newHarness(t)
 	h.open("other", "w1")
 	h.attached()

@@ -17,7 +17,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 	}
 	o.cfg.State.View(func(st *store.Reader) {
 		out = admin.Limits{LeaseUS: st.LeaseDuration().Microseconds(), Keys: []admin.KeyQuota{}}
-		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
+		out.RedisBudget.Used, out.RedisBudget.Limit = st.RedisBudget()
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
 		out.SessionItems = st.ItemBytesMax()
 		out.EraseWithinUS = st.EraseWithin().Microseconds()
@@ -56,9 +56,9 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 		return admin.Limits{}, err
 	}
 	const refused = "the cell has refused the change: see `baton status`"
-	if tuning := TuningRow(c.Tuning); c.ByteBudget != 0 || c.DiskBudget != 0 || c.EraseWithinUS != 0 || tuning != nil {
+	if tuning := TuningRow(c.Tuning); c.RedisBudget != 0 || c.DiskBudget != 0 || c.EraseWithinUS != 0 || tuning != nil {
 		set := &wire.SetLimits{
-			ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, EraseWithinUs: uint64(c.EraseWithinUS), Tuning: tuning, By: c.By,
+			RedisBudget: c.RedisBudget, DiskBudget: c.DiskBudget, EraseWithinUs: uint64(c.EraseWithinUS), Tuning: tuning, By: c.By,
 		}
 		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, refused); err != nil {
 			return admin.Limits{}, err

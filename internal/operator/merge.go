@@ -156,7 +156,7 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 		} else if !st.Healthy || !cell.Reachable {
 			st.Healthy, st.NodesHealthy, cell.Trouble = false, st.NodesHealthy && cell.Reachable, st.WhyUnhealthy(0)
 		}
-		cell.PendingJumpUS, cell.ByteBudget, cell.DiskBudget, cell.CallsPerSecond = st.TimeJump.PendingUS, st.ByteBudget, st.DiskBudget, st.CallsPerSecond
+		cell.PendingJumpUS, cell.DiskBudget, cell.CallsPerSecond = st.TimeJump.PendingUS, st.DiskBudget, st.CallsPerSecond
 		addCellStatus(&out, st)
 	}
 	return out, nil
@@ -198,8 +198,8 @@ func addCellStatus(sum *admin.Status, st admin.Status) {
 	sum.FailedWork += st.FailedWork
 	sum.Keys += st.Keys
 	sum.ShortOfDisk = sum.ShortOfDisk || st.ShortOfDisk
-	sum.ByteBudget.Used += st.ByteBudget.Used
-	sum.ByteBudget.Limit += st.ByteBudget.Limit
+	sum.RedisBudget.Used += st.RedisBudget.Used
+	sum.RedisBudget.Limit = max(sum.RedisBudget.Limit, st.RedisBudget.Limit) // only the first cell has keys
 	sum.DiskBudget.Used += st.DiskBudget.Used
 	sum.DiskBudget.Limit += st.DiskBudget.Limit
 	sum.Detection.FalseAlarms += st.Detection.FalseAlarms

@@ -98,7 +98,7 @@ func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admi
 	log := &testLog{store: store.New(), addrs: map[string]string{}, leader: "n1"}
 	log.apply(
 		&wire.Command{
-			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), ByteBudget: 1 << 30}},
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), RedisBudget: 1 << 30}},
 		},
 	)
 	for _, id := range []string{"n1", "n2"} {

@@ -110,7 +110,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)
 		out.ShortOfDisk = st.IsShortOfDisk()
-		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
+		out.RedisBudget.Used, out.RedisBudget.Limit = st.RedisBudget()
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
 		for _, w := range o.cfg.Roster.WorkersIn(st) {
 			l, asked := reports[w.GetId()]
@@ -245,7 +245,7 @@ func addCallFaults(st *admin.Status, reports map[string]nodeReport) {
 // addDiskFaults adds the faults of the nodes whose disks are low. They are no faults of /readyz, because such a node must
 // get the requests that delete data. A budget that is used up also makes the cell unhealthy.
 func addDiskFaults(st *admin.Status) {
-	st.Healthy = st.Healthy && !st.DiskBudget.IsUsedUp() && !st.ByteBudget.IsUsedUp()
+	st.Healthy = st.Healthy && !st.DiskBudget.IsUsedUp() && !st.RedisBudget.IsUsedUp()
 	for i := range st.Nodes {
 		n := &st.Nodes[i]
 		if !n.Storage.DiskLow {

@@ -41,8 +41,8 @@ func TestTolerance(t *testing.T) {
 
 func TestUsedUpBudgetIsUnhealthy(t *testing.T) {
 	for used, want := range map[uint64]bool{0: true, 990: true, 991: false, 2000: false} {
-		budget := admin.ByteBudget{Used: used, Limit: 1000}
-		for name, st := range map[string]admin.Status{"byte budget": {Healthy: true, ByteBudget: budget}, "disk budget": {Healthy: true, DiskBudget: budget}} {
+		budget := admin.Budget{Used: used, Limit: 1000}
+		for name, st := range map[string]admin.Status{"Redis budget": {Healthy: true, RedisBudget: budget}, "disk budget": {Healthy: true, DiskBudget: budget}} {
 			addDiskFaults(&st)
 			if isNamed := strings.Contains(st.WhyUnhealthy(0), name); st.Healthy != want || isNamed == want {
 				t.Errorf("with %d of 1000 bytes of the %s, healthy is %v: %s", used, name, st.Healthy, st.WhyUnhealthy(0))

@@ -178,11 +178,10 @@ const (
 	RestoreRevocationsMax = 4096
 )
 
-// The default budgets of a cluster. The byte budget bounds its awake sessions, without their items, and its Redis
-// keys. The disk budget bounds all sessions, their items, and the Redis keys.
+// The default budgets of a cluster. The Redis budget bounds its Redis keys, and the disk budget those and all sessions.
 const (
-	ByteBudgetDefault = 4 << 30
-	DiskBudgetDefault = 64 << 30
+	RedisBudgetDefault = 4 << 30
+	DiskBudgetDefault  = 64 << 30
 )
 
 // CheckSessionID returns BAD_SESSION_ID unless id is 1 to SessionIDBytesMax bytes of
@@ -282,8 +281,8 @@ const (
 	PastPushLife = 5 * time.Minute
 	// PastPushOverheadBytes is counted for each push besides its payload.
 	PastPushOverheadBytes = 128
-	// PushHistoryDivisor divides the byte budget to give the limit of all sessions' histories.
-	PushHistoryDivisor = 16
+	// PushHistoryDivisor divides the disk budget to give the limit of all sessions' histories.
+	PushHistoryDivisor = 64
 )
 
 // ReplyHashBytes is the size of FollowedReply.hash.

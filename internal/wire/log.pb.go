@@ -2677,7 +2677,7 @@ func (x *Endpoint) GetWebUrl() string {
 type InitCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 random bytes
-	ByteBudget    uint64                 `protobuf:"varint,2,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
+	RedisBudget   uint64                 `protobuf:"varint,2,opt,name=redis_budget,json=redisBudget,proto3" json:"redis_budget,omitempty"`
 	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	DiskBudget    uint64                 `protobuf:"varint,4,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	LeaseUs       uint64                 `protobuf:"varint,10,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"` // 0: the default
@@ -2718,9 +2718,9 @@ func (x *InitCluster) GetClusterId() []byte {
 	return nil
 }
 
-func (x *InitCluster) GetByteBudget() uint64 {
+func (x *InitCluster) GetRedisBudget() uint64 {
 	if x != nil {
-		return x.ByteBudget
+		return x.RedisBudget
 	}
 	return 0
 }
@@ -4702,7 +4702,7 @@ type NodeOrigin struct {
 	// still has that attempt.
 	Report *AttemptRef `protobuf:"bytes,6,opt,name=report,proto3" json:"report,omitempty"`
 	// refused is set if the Write only records the refusal of the call, so that no other copy of the call takes
-	// effect. It has no effects, and is never refused for the byte budget or a quota.
+	// effect. It has no effects, and is never refused for the disk budget or a quota.
 	Refused       bool `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5194,7 +5194,7 @@ func (x *MessageOpen) GetIsNew() bool {
 }
 
 // Member is a user of a session whose application has a join or leave hook. It has its row from before its join hook
-// until its leave hook has run. Members are never refused for the byte budget or a quota (S9).
+// until its leave hook has run. Members are never refused for the disk budget or a quota (S9).
 type Member struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -9142,7 +9142,7 @@ func (x *RevokeJoinToken) GetId() []byte {
 // KeyWrite runs keyspace operations atomically. writer and seq make it take effect
 // once: a repeat returns the first result. ack is the writer's lowest seq without a
 // result. A write with seq 0 and no operations registers the writer. If any operation
-// exceeds the byte budget, all fail with BUDGET_EXCEEDED and nothing changes. Refusals:
+// exceeds a budget, all fail with BUDGET_EXCEEDED and nothing changes. Refusals:
 // CLIENT_GONE (the writer is unknown, and so is the outcome), REPLY_GONE, TOO_MANY.
 type KeyWrite struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -9817,10 +9817,10 @@ func (x *KeyAnswered) GetAnswer() *KeyAnswer {
 
 // SetLimits changes limits of the whole cluster.
 type SetLimits struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	ByteBudget uint64                 `protobuf:"varint,1,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"` // limit on awake sessions, without their items, and Redis keys; 0: unchanged
-	By         string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
-	DiskBudget uint64                 `protobuf:"varint,3,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"` // limit on all sessions, their items, and Redis keys; 0: unchanged
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	RedisBudget uint64                 `protobuf:"varint,1,opt,name=redis_budget,json=redisBudget,proto3" json:"redis_budget,omitempty"` // limit on Redis keys; 0: unchanged
+	By          string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	DiskBudget  uint64                 `protobuf:"varint,3,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"` // limit on all sessions, their items, and Redis keys; 0: unchanged
 	// The quotas per identity and per address; absent: unchanged.
 	IdentityQuota *Quota    `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota  *Quota    `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
@@ -9858,9 +9858,9 @@ func (x *SetLimits) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-func (x *SetLimits) GetByteBudget() uint64 {
+func (x *SetLimits) GetRedisBudget() uint64 {
 	if x != nil {
-		return x.ByteBudget
+		return x.RedisBudget
 	}
 	return 0
 }
@@ -12567,7 +12567,7 @@ func (x *RaiseLevel) GetLevel() uint32 {
 type ClusterRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     []byte                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	ByteBudget    uint64                 `protobuf:"varint,2,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
+	RedisBudget   uint64                 `protobuf:"varint,2,opt,name=redis_budget,json=redisBudget,proto3" json:"redis_budget,omitempty"`
 	DiskBudget    uint64                 `protobuf:"varint,3,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	LowDisks      []*Owner               `protobuf:"bytes,5,rep,name=low_disks,json=lowDisks,proto3" json:"low_disks,omitempty"` // see ReportDisk; it may have incarnations that have ended
 	FeatureLevel  uint32                 `protobuf:"varint,4,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
@@ -12619,9 +12619,9 @@ func (x *ClusterRow) GetClusterId() []byte {
 	return nil
 }
 
-func (x *ClusterRow) GetByteBudget() uint64 {
+func (x *ClusterRow) GetRedisBudget() uint64 {
 	if x != nil {
-		return x.ByteBudget
+		return x.RedisBudget
 	}
 	return 0
 }
@@ -13819,7 +13819,7 @@ type SessionRow struct {
 	Change         uint64                 `protobuf:"varint,16,opt,name=change,proto3" json:"change,omitempty"`                                        // position of the last command that changed the row
 	History        []*OwnerChange         `protobuf:"bytes,17,rep,name=history,proto3" json:"history,omitempty"`                                       // oldest first, bounded
 	Migration      uint64                 `protobuf:"varint,18,opt,name=migration,proto3" json:"migration,omitempty"`                                  // the active migration, 0: none
-	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                          // charged against the byte budget
+	Bytes          uint64                 `protobuf:"varint,19,opt,name=bytes,proto3" json:"bytes,omitempty"`                                          // charged against the disk budget
 	Token          string                 `protobuf:"bytes,812,opt,name=token,proto3" json:"token,omitempty"`                                          // as in OpenSession
 	Timers         []*Timer               `protobuf:"bytes,130,rep,name=timers,proto3" json:"timers,omitempty"`                                        // sorted by id
 	Members        []*Member              `protobuf:"bytes,131,rep,name=members,proto3" json:"members,omitempty"`                                      // sorted by id
@@ -15496,7 +15496,7 @@ type Settings struct {
 	Keys           []*KeyGeneration       `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
 	ApiTokens      []*APIToken            `protobuf:"bytes,2,rep,name=api_tokens,json=apiTokens,proto3" json:"api_tokens,omitempty"`
 	Trust          *Trust                 `protobuf:"bytes,10,opt,name=trust,proto3" json:"trust,omitempty"`
-	ByteBudget     uint64                 `protobuf:"varint,3,opt,name=byte_budget,json=byteBudget,proto3" json:"byte_budget,omitempty"`
+	RedisBudget    uint64                 `protobuf:"varint,3,opt,name=redis_budget,json=redisBudget,proto3" json:"redis_budget,omitempty"`
 	LeaseUs        uint64                 `protobuf:"varint,4,opt,name=lease_us,json=leaseUs,proto3" json:"lease_us,omitempty"`
 	IdentityQuota  *Quota                 `protobuf:"bytes,5,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
 	AddressQuota   *Quota                 `protobuf:"bytes,6,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
@@ -15557,9 +15557,9 @@ func (x *Settings) GetTrust() *Trust {
 	return nil
 }
 
-func (x *Settings) GetByteBudget() uint64 {
+func (x *Settings) GetRedisBudget() uint64 {
 	if x != nil {
-		return x.ByteBudget
+		return x.RedisBudget
 	}
 	return 0
 }
@@ -16878,9 +16878,8 @@ func (x *CopyRoster) GetRevocations() []*RevocationRange {
 type ExpectSlots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Handoff       *Handoff               `protobuf:"bytes,1,opt,name=handoff,proto3" json:"handoff,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`                                   // that the sessions in the slots count against the byte budget
 	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the source
-	DiskBytes     uint64                 `protobuf:"varint,4,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`          // that they count against the disk budget, in which the command reserves them
+	DiskBytes     uint64                 `protobuf:"varint,4,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`          // that the slots' sessions count against the disk budget, in which the command reserves them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -16915,13 +16914,6 @@ func (x *ExpectSlots) GetHandoff() *Handoff {
 		return x.Handoff
 	}
 	return nil
-}
-
-func (x *ExpectSlots) GetBytes() uint64 {
-	if x != nil {
-		return x.Bytes
-	}
-	return 0
 }
 
 func (x *ExpectSlots) GetFeatureLevel() uint32 {
@@ -18071,12 +18063,11 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tmgmt_host\x18\x04 \x01(\tR\bmgmtHost\x12\x1d\n" +
 	"\n" +
 	"relay_addr\x18\x05 \x01(\tR\trelayAddr\x12\x18\n" +
-	"\aweb_url\x18\x8a\x05 \x01(\tR\x06webUrl\"\xdb\x01\n" +
+	"\aweb_url\x18\x8a\x05 \x01(\tR\x06webUrl\"\xdd\x01\n" +
 	"\vInitCluster\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
-	"\vbyte_budget\x18\x02 \x01(\x04R\n" +
-	"byteBudget\x12#\n" +
+	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12!\n" +
+	"\fredis_budget\x18\x02 \x01(\x04R\vredisBudget\x12#\n" +
 	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\x12\x1f\n" +
 	"\vdisk_budget\x18\x04 \x01(\x04R\n" +
 	"diskBudget\x12\x19\n" +
@@ -18741,10 +18732,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\fR\x04user\"Q\n" +
 	"\vKeyAnswered\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x120\n" +
-	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xc9\x03\n" +
-	"\tSetLimits\x12\x1f\n" +
-	"\vbyte_budget\x18\x01 \x01(\x04R\n" +
-	"byteBudget\x12\x0e\n" +
+	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xcb\x03\n" +
+	"\tSetLimits\x12!\n" +
+	"\fredis_budget\x18\x01 \x01(\x04R\vredisBudget\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1f\n" +
 	"\vdisk_budget\x18\x03 \x01(\x04R\n" +
 	"diskBudget\x12<\n" +
@@ -19007,13 +18997,12 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xd9\x05\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xdb\x05\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1f\n" +
-	"\vbyte_budget\x18\x02 \x01(\x04R\n" +
-	"byteBudget\x12\x1f\n" +
+	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12!\n" +
+	"\fredis_budget\x18\x02 \x01(\x04R\vredisBudget\x12\x1f\n" +
 	"\vdisk_budget\x18\x03 \x01(\x04R\n" +
 	"diskBudget\x121\n" +
 	"\tlow_disks\x18\x05 \x03(\v2\x14.baton.wire.v1.OwnerR\blowDisks\x12#\n" +
@@ -19330,15 +19319,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\x95\x05\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\x97\x05\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
 	"api_tokens\x18\x02 \x03(\v2\x17.baton.wire.v1.APITokenR\tapiTokens\x12*\n" +
 	"\x05trust\x18\n" +
-	" \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x12\x1f\n" +
-	"\vbyte_budget\x18\x03 \x01(\x04R\n" +
-	"byteBudget\x12\x19\n" +
+	" \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x12!\n" +
+	"\fredis_budget\x18\x03 \x01(\x04R\vredisBudget\x12\x19\n" +
 	"\blease_us\x18\x04 \x01(\x04R\aleaseUs\x12;\n" +
 	"\x0eidentity_quota\x18\x05 \x01(\v2\x14.baton.wire.v1.QuotaR\ridentityQuota\x129\n" +
 	"\raddress_quota\x18\x06 \x01(\v2\x14.baton.wire.v1.QuotaR\faddressQuota\x126\n" +
@@ -19459,10 +19447,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x03(\v2\x19.baton.wire.v1.CellRecordR\arecords\x12\x19\n" +
 	"\bclock_us\x18\x02 \x01(\x04R\aclockUs\x120\n" +
 	"\x13revocations_version\x18\x9c\x04 \x01(\x04R\x12revocationsVersion\x12A\n" +
-	"\vrevocations\x18\x9d\x04 \x03(\v2\x1e.baton.wire.v1.RevocationRangeR\vrevocations\"\x99\x01\n" +
+	"\vrevocations\x18\x9d\x04 \x03(\v2\x1e.baton.wire.v1.RevocationRangeR\vrevocations\"\x83\x01\n" +
 	"\vExpectSlots\x120\n" +
-	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
+	"\ahandoff\x18\x01 \x01(\v2\x16.baton.wire.v1.HandoffR\ahandoff\x12#\n" +
 	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\x12\x1d\n" +
 	"\n" +
 	"disk_bytes\x18\x04 \x01(\x04R\tdiskBytes\"W\n" +

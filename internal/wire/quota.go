@@ -12,7 +12,7 @@ const (
 //
 // A user can fill the quota three times: with private sessions, shared sessions and idempotency records. That must leave space
 // in both budgets for the other users. The number of opens has no quota, because the user's rate bounds it.
-func DefaultIdentityQuota(byteBudget, diskBudget uint64) *Quota {
-	bytes := min(byteBudget/4, diskBudget/16, identityBytesMax) >> 20 << 20
+func DefaultIdentityQuota(redisBudget, diskBudget uint64) *Quota {
+	bytes := min(redisBudget/4, diskBudget/16, identityBytesMax) >> 20 << 20
 	return &Quota{Sessions: identitySessionsDefault, Bytes: max(bytes, identityBytesMin)}
 }

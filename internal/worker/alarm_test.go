@@ -227,14 +227,14 @@ func TestAlarms(t *testing.T) {
 			t.Errorf("%v", got)
 		}
 	}))
-	t.Run("the byte budget is used up", inBubble(func(t *testing.T) {
+	t.Run("the disk budget is used up", inBubble(func(t *testing.T) {
 		w := newAlarmWorld(t, "w1")
 		var log bytes.Buffer
 		w.workers["w1"].cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		c := w.open("w1", "s", false)
 		c.ok(c.write("alarm", "again 10s"), "")
 		c.hangUp()
-		w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: 1}}})
+		w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: 1}}})
 		w.run(10*time.Minute + 10*time.Second)
 		w.mu.Lock()
 		runs := len(w.ran)
@@ -242,7 +242,7 @@ func TestAlarms(t *testing.T) {
 		if lines := strings.Count(log.String(), "\n"); runs < 10 || runs > 20 || lines != 1 {
 			t.Errorf("in ten minutes the handler ran %d times, with %d lines in the log", runs, lines)
 		}
-		w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: 1 << 30}}})
+		w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: 1 << 30}}})
 		w.run(workRetryMax)
 		if got := w.state("s", "ran again"); got != "1" {
 			t.Errorf("when there was space it took effect %s times", got)

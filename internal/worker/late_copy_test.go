@@ -8,7 +8,7 @@ import (
 )
 
 func (w *world) setBudget(bytes uint64) {
-	w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: bytes}}})
+	w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: bytes}}})
 }
 
 // TestLateCopyOfARefusedWrite: a copy of a batch reaches the log after its last Write was refused, and after another
@@ -39,7 +39,7 @@ func TestLateCopyOfARefusedWrite(t *testing.T) {
 			if code := ada.response(refused).GetCode(); code != wire.Code_BUDGET_EXCEEDED {
 				t.Fatalf("Ada's write: %v", code)
 			}
-			w.setBudget(wire.ByteBudgetDefault)
+			w.setBudget(wire.DiskBudgetDefault)
 			bob.response(bob.write("put", "title=Bob"))
 			batch.Apply()
 			if w.state("room", "title") != "Bob" {
@@ -65,7 +65,7 @@ func TestLateCopyOfARefusedNodeCall(t *testing.T) {
 	if code := send(true); code != wire.Code_BUDGET_EXCEEDED {
 		t.Fatalf("the second copy: %v", code)
 	}
-	w.setBudget(wire.ByteBudgetDefault)
+	w.setBudget(wire.DiskBudgetDefault)
 	if code := send(false); code != wire.Code_BUDGET_EXCEEDED || w.state("s", "k") == "v" {
 		t.Errorf("the first copy has taken effect: %v", code)
 	}

@@ -177,16 +177,3 @@ func TestRepeatedQueryAllocatesLittle(t *testing.T) {
 		}
 	})
 }
-
-// P9: readers cannot keep more sessions in memory than the byte budget holds.
-func TestQueriesKeepNothingActiveNearTheByteBudget(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, _ := newQuietWorld(t)
-		w.workers["a"].isShortOfMemory.Store(true)
-		w.expectAtA(wire.Code_OK, "1")
-		synctest.Wait()
-		if w.workers["a"].Sessions() != 0 {
-			t.Error("the session has stayed in memory")
-		}
-	})
-}

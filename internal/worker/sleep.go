@@ -13,10 +13,8 @@ const (
 	// sleepChecks is how often within Config.SleepAfter a worker looks for idle sessions.
 	sleepChecks   = 4
 	sleepCheckMin = 10 * time.Millisecond
-	// sleepEarlyAfter is the idle time after which sessions go to sleep, in place of Config.SleepAfter, while more than
-	// sleepEarlyPercent of the cluster's byte budget is used.
-	sleepEarlyAfter   = time.Second
-	sleepEarlyPercent = 75
+	// sleepCheckMax bounds the time until a worker notices a change of the setting.
+	sleepCheckMax = time.Second
 	// sleepHeadersMax is how many sessions the search for idle sessions reads in one call of Config.View. It is small,
 	// because the replica cannot apply entries during that call.
 	sleepHeadersMax = 64
@@ -45,43 +43,21 @@ func (z *sleeper) run() {
 		sleepAfter := cfg.Tuning.SleepAfter(cfg.SleepAfter)
 		if sleepAfter == 0 { // never, until the setting changes
 			z.marks = nil
-			z.w.isShortOfMemory.Store(false)
-			pause = sleepEarlyAfter
+			pause = sleepCheckMax
 			continue
 		}
 		every := max(sleepAfter/sleepChecks, sleepCheckMin)
-		pause = min(every, sleepEarlyAfter)
-		now, after := cfg.Clock.Now(), sleepAfter
-		isDue := now >= swept+every
-		cfg.View(func(st *store.Reader) {
-			z.marks = append(z.marks, positionMark{now, st.Position()})
-			used, limit := st.ByteBudget()
-			isShort := used > limit/100*sleepEarlyPercent
-			z.w.isShortOfMemory.Store(isShort)
-			if isShort {
-				after = min(after, sleepEarlyAfter)
-				isDue = true
-			}
-		})
+		pause = min(every, sleepCheckMax)
+		now := cfg.Clock.Now()
+		cfg.View(func(st *store.Reader) { z.marks = append(z.marks, positionMark{now, st.Position()}) })
 		for len(z.marks) > 1 && z.marks[1].at <= now-sleepAfter {
 			z.marks = z.marks[1:]
 		}
-		if idleSince := z.positionAt(now - after); isDue && idleSince != 0 && z.w.isServing() {
+		if oldest := z.marks[0]; oldest.at <= now-sleepAfter && now >= swept+every && z.w.isServing() {
 			swept = now
-			z.sweep(idleSince, after)
+			z.sweep(oldest.position, sleepAfter)
 		}
 	}
-}
-
-// positionAt returns the log position of the latest sample that was taken at or before the given time, or 0 if there is
-// no such sample.
-func (z *sleeper) positionAt(at time.Duration) (position uint64) {
-	for _, m := range z.marks {
-		if m.at <= at {
-			position = m.position
-		}
-	}
-	return position
 }
 
 // sweep goes through this worker's sessions, and puts those to sleep that have not changed since the given log

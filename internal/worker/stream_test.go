@@ -159,7 +159,7 @@ func TestMessageWaitsForTheBudget(t *testing.T) {
 		c.say(id, 2, 1, 0)
 		w.run(streams.SpaceWait / 2)
 		w.wantKeys("n", "none")
-		w.setBudget(wire.ByteBudgetDefault)
+		w.setBudget(wire.DiskBudgetDefault)
 		w.run(time.Second)
 		c.awaitTaken(2)
 
@@ -169,7 +169,7 @@ func TestMessageWaitsForTheBudget(t *testing.T) {
 		c.say(next, 2, 0, 0)
 		w.run(streams.SpaceWait + time.Second)
 		c.awaitEnd(wire.Code_BUDGET_EXCEEDED)
-		w.setBudget(wire.ByteBudgetDefault)
+		w.setBudget(wire.DiskBudgetDefault)
 		w.run(workRetryMax)
 		w.wantKeys("n", "2", "failed0", "1")
 	})

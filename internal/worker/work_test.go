@@ -201,7 +201,7 @@ var workFaults = map[string]func(*workWorld, *memlog.Proposal){
 			w.t.Errorf("not refused: %v", p.Results)
 		}
 		synctest.Wait()
-		w.setBudget(wire.ByteBudgetDefault)
+		w.setBudget(wire.DiskBudgetDefault)
 	},
 	"overload":    func(_ *workWorld, p *memlog.Proposal) { p.Fail(wire.Code_OVERLOADED) },
 	"lost result": func(_ *workWorld, p *memlog.Proposal) { p.Apply().Apply().Answer() },

@@ -54,7 +54,7 @@ func (t *Table) updateCensus(r row, sign int64) {
 }
 
 // runCount implements DBSIZE: it returns the number of keys in the operation's database. With the flag CountAll it
-// returns instead the bytes that all keys count against the byte budget, and two reply items for each database: its
+// returns instead the bytes that all keys count against the Redis budget, and two reply items for each database: its
 // number of keys, and its number of keys with a TTL.
 func (e *eval) runCount(op *wire.KeyOp) *wire.KeyReply {
 	e.finishEdit()

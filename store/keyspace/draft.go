@@ -44,7 +44,7 @@ func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 		return nil, false
 	}
 	t := New()
-	// A draft has no byte budget. The limit is only half the maximum, so that it cannot overflow when a value shrinks.
+	// A draft has no Redis budget. The limit is only half the maximum, so that it cannot overflow when a value shrinks.
 	d = &Draft{eval: eval{t: t, spare: math.MaxInt64 / 2, meter: newMeter(WorkMax), draft: true}}
 	for i, r := range records {
 		if len(r.GetItems()) != 2 || !r.GetNone() && !t.loadRecord(string(keys[i]), string(r.GetValue())) {

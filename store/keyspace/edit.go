@@ -20,7 +20,7 @@ type edit struct {
 	places map[string]int // index in fresh of each added field that was not removed again
 	size   int            // packed size of all fields
 	fields int            // number of fields
-	// charged is the bytes that the byte budget counts for the key.
+	// charged is the bytes that the Redis budget counts for the key.
 	charged uint64
 	changed bool
 }
@@ -113,7 +113,7 @@ func (d *edit) removeField(f field) {
 }
 
 // chargeGrowth accounts for a growth of the edited key's fields by n bytes, which may be negative. If the key would
-// exceed a size limit, the byte budget or a quota, chargeGrowth changes nothing and returns the error code.
+// exceed a size limit, the Redis budget or a quota, chargeGrowth changes nothing and returns the error code.
 func (e *eval) chargeGrowth(d *edit, n int) wire.Code {
 	if code := checkSize([]byte(d.key), d.size+n); code != wire.Code_OK {
 		return code

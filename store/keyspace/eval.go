@@ -42,7 +42,7 @@ type eval struct {
 	clock uint64
 	// write is set if the operations come from the log, and may change the table.
 	write bool
-	// spare is the number of bytes by which the keys may still grow within the byte budget.
+	// spare is the number of bytes by which the keys may still grow within the Redis budget.
 	spare int64
 	// ended is set if an operation has read a key whose TTL ends after now, but no later than clock. The answer of a
 	// query would then be stale, so Query returns nil.
@@ -197,7 +197,7 @@ func (e *eval) findKey(key []byte) found {
 }
 
 // storeWithinLimits stores the item i, and replaces the row that the lookup f has found, if any. If the item would
-// exceed a size limit, the byte budget or a quota, it stores nothing and returns the error code.
+// exceed a size limit, the Redis budget or a quota, it stores nothing and returns the error code.
 func (e *eval) storeWithinLimits(i item, f found) wire.Code {
 	if code := checkSize([]byte(i.key), len(i.value)); code != wire.Code_OK {
 		return code

@@ -71,7 +71,7 @@ func (e *eval) orderedFields(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 }
 
 // replaceOrderedFields replaces all elements of the list or sorted set that is open for changes with the elements of
-// the given finder. If the key would exceed a size limit, the byte budget or a quota, it changes nothing and returns
+// the given finder. If the key would exceed a size limit, the Redis budget or a quota, it changes nothing and returns
 // the error code.
 func (e *eval) replaceOrderedFields(by *finder) wire.Code {
 	if code := e.chargeGrowth(e.open, len(by.packed)-e.open.size); code != wire.Code_OK {

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// overhead is the number of bytes that each key counts against the byte budget in addition to its record. It covers the
+// overhead is the number of bytes that each key counts against the Redis budget in addition to its record. It covers the
 // key's entries in the trees.
 const overhead = wire.EntryOverheadBytes
 
@@ -203,7 +203,7 @@ func (t *Table) Len() int { return t.rows.Len() }
 // Hash returns the table's part of the state hash.
 func (t *Table) Hash() uint64 { return t.sum ^ t.history.hash() }
 
-// UsedBytes returns the bytes that all keys are charged against the byte budget.
+// UsedBytes returns the bytes that all keys are charged against the Redis budget.
 func (t *Table) UsedBytes() uint64 { return t.used }
 
 // Snapshot returns a read-only copy of the table, which later changes do not affect. The keys are shared with

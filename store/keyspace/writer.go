@@ -146,7 +146,7 @@ func appendReplies(b []byte, list []*wire.KeyReply) []byte {
 
 // Apply runs a write from the log, at the given log position and log time, and returns its answer. A retry gets the
 // first answer without running again. A write with sequence number 0 only registers its writer, and has no answer. The
-// last parameter is the number of bytes by which the keys may grow within the byte budget.
+// last parameter is the number of bytes by which the keys may grow within the Redis budget.
 func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, spare int64) (*wire.KeyAnswer, wire.Code) {
 	if c.GetWriter() == 0 || len(c.GetOps()) > wire.EntryCommandsMax {
 		return nil, wire.Code_BAD_REQUEST

@@ -154,7 +154,7 @@ func (r *Reader) Settings() *wire.Settings {
 	}
 	c := r.cluster
 	return &wire.Settings{
-		Keys: c.Keys, ApiTokens: r.APITokens(), ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, LeaseUs: c.LeaseUs,
+		Keys: c.Keys, ApiTokens: r.APITokens(), RedisBudget: c.RedisBudget, DiskBudget: c.DiskBudget, LeaseUs: c.LeaseUs,
 		IdentityQuota: c.IdentityQuota, AddressQuota: c.AddressQuota, KeyQuotas: keyQuotas, RevocationsSum: r.revocationsSum(),
 		ItemBytesMax: c.ItemBytesMax, EraseWithinUs: c.EraseWithinUs, Trust: r.Trust(), BackupPolicy: r.BackupPolicy(),
 		Tuning: c.Tuning,

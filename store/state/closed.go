@@ -14,7 +14,7 @@ const ClosedMemoryUS = 60_000_000
 var Closed = table.Declare(&table.Table[wire.Closed]{
 	ID: 40, Name: "closed sessions", Code: table.Message[wire.Closed], Travels: true,
 	Key: func(k table.Key, c *wire.Closed) table.Key { return closedKey(k, c.GetSession(), c.GetNonce()) },
-	// The records count against the byte budget, so that repeated opens and closes cannot grow the table without bound.
+	// The records count against the disk budget, so that repeated opens and closes cannot grow the table without bound.
 	// A close frees more bytes than its record takes, so it is never refused (S9).
 	Charge: func(c *wire.Closed) int { return len(c.GetSession()) + len(c.GetNonce()) + wire.EntryOverheadBytes },
 	Expiry: &table.Expiry[wire.Closed]{

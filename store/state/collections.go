@@ -101,7 +101,7 @@ func (s *Session) ItemBytes() (n int) {
 	return n
 }
 
-// CollectionCharge returns the bytes that a list or map with the given name counts against the byte budget, in addition
+// CollectionCharge returns the bytes that a list or map with the given name counts against the disk budget, in addition
 // to its items.
 func CollectionCharge(name string) int { return len(name) + wire.EntryOverheadBytes }
 

@@ -26,9 +26,8 @@ type Summary struct {
 	// FailedWork is the number of failed alarms, tasks and messages that the session keeps until an operator deals
 	// with them.
 	FailedWork int
-	// Bytes is the size that the session counts against the disk budget. ColdBytes is the part of it that nodes need
-	// not hold in memory, and that does not count against the byte budget.
-	Bytes, ColdBytes uint64
+	// Bytes is the size that the session counts against the disk budget.
+	Bytes uint64
 	// ItemBytes is the part of Bytes that the items of the session's lists and maps take.
 	ItemBytes uint64
 	// Change is the log position of the last command that changed what the owner knows of the session.
@@ -55,7 +54,7 @@ func (r *Reader) summary(s *Session) Summary {
 		ID: s.ID, Owner: s.Owner.Proto(), Epoch: s.Epoch, Attached: len(s.Attachments),
 		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), FailedWork: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
-		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(), ColdBytes: uint64(s.coldBytes()),
+		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(),
 		IsNew: s.IsNew,
 	}
 }

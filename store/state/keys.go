@@ -26,7 +26,7 @@ var entries = table.Declare(&table.Table[entry]{
 	Charge: (*entry).size,
 })
 
-// EntryBytes returns the bytes that a key and its value count towards wire.StateBytesMax and the byte budget. The
+// EntryBytes returns the bytes that a key and its value count towards wire.StateBytesMax and the disk budget. The
 // overhead covers the bookkeeping of small entries.
 func EntryBytes(key string, value []byte) int { return len(key) + len(value) + wire.EntryOverheadBytes }
 

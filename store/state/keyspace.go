@@ -37,7 +37,7 @@ func (r *Reader) HasExpiredKeys() bool {
 // HasKeyWriters reports whether any gateway has ever registered to write keys.
 func (r *Reader) HasKeyWriters() bool { return r.keyspace.HasWriters() }
 
-// KeyCount returns the number of Redis keys, and the bytes that they count against the byte budget.
+// KeyCount returns the number of Redis keys, and the bytes that they count against the Redis budget.
 func (r *Reader) KeyCount() (keys int, bytes uint64) { return r.keyspace.Len(), r.keyspace.UsedBytes() }
 
 // KeyQuotas returns the quotas on Redis keys, sorted by prefix, and the bytes used under each.

@@ -6,7 +6,7 @@ import (
 )
 
 // members holds the users who have joined a session and have not left yet. The owner records them in the log, so that
-// the application's join and leave hooks alternate for each user, even across crashes. The rows count against the byte
+// the application's join and leave hooks alternate for each user, even across crashes. The rows count against the disk
 // budget, but are never refused because of a budget or a quota (S9).
 var members = table.Declare(&table.Table[wire.Member]{
 	ID: 25, Name: "members", InSpace: true, Code: table.Message[wire.Member],

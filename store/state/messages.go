@@ -35,12 +35,12 @@ func OriginOf(m *wire.Message) string {
 	return m.GetFrom()
 }
 
-// messageOverheadBytes is what each message counts against the byte budget in addition to its payload. It covers the
+// messageOverheadBytes is what each message counts against the disk budget in addition to its payload. It covers the
 // ids, the method and the trace context, and pays in advance for the text of a failure, so that returning a failed
 // message is never refused for lack of space (S9).
 const messageOverheadBytes = 1024
 
-// MessageCharge returns the bytes that a message counts against the byte budget.
+// MessageCharge returns the bytes that a message counts against the disk budget.
 func MessageCharge(m *wire.Message) int { return len(m.GetPayload()) + messageOverheadBytes }
 
 // MessageSize returns what one message counts against the limits of a queue: a count of 1, and the bytes of its

@@ -61,7 +61,7 @@ func (c Cells) UnsentMessages(session string) Size {
 // OutgoingMessages returns the number of messages that wait to leave this cell.
 func (c Cells) OutgoingMessages() int { return int(leaving.all.Get(c.r, nil)[0]) }
 
-// OutgoingBytes returns the bytes that the messages waiting to leave this cell count against the byte budget.
+// OutgoingBytes returns the bytes that the messages waiting to leave this cell count against the disk budget.
 func (c Cells) OutgoingBytes() uint64 { return uint64(leaving.all.Get(c.r, nil)[1]) }
 
 // Backlogs returns, by the id of the destination cell, the bytes of the messages that wait to leave this cell.

@@ -87,7 +87,7 @@ var (
 		Charge:  func(e *exportedSession) int { return e.header.Bytes() },
 		Spaces:  func(e *exportedSession) []*table.Space { return e.header.Spaces() },
 		Indexes: []*table.Index[exportedSession]{exportedByIdentity},
-		Sums:    []*table.Sum[exportedSession]{exportedCount, coldInExported},
+		Sums:    []*table.Sum[exportedSession]{exportedCount},
 	})
 	exportedCount = &table.Sum[exportedSession]{
 		ID:   84,
@@ -116,7 +116,6 @@ var (
 		},
 		Charge: func(s *stagedSpace) int { return s.space.Bytes() },
 		Spaces: func(s *stagedSpace) []*table.Space { return []*table.Space{&s.space} },
-		Sums:   []*table.Sum[stagedSpace]{coldInStaged},
 	})
 )
 

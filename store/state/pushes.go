@@ -86,7 +86,7 @@ func PushSize(payload []byte, recipient string) Size { return Size{1, len(payloa
 // OutboxFirst returns the seq of the first push in the outbox, or of the next push if the outbox is empty.
 func (l *PushLog) OutboxFirst() uint64 { return l.Last + 1 - uint64(l.Outbox.Count) }
 
-// Charge returns the bytes that the session's unacknowledged pushes would count against the byte budget if they had the
+// Charge returns the bytes that the session's unacknowledged pushes would count against the disk budget if they had the
 // given size. It is 0 unless l.Held is set.
 func (l *PushLog) Charge(outbox Size) int { return int(one(l.Held)) * outbox.Charge() }
 
@@ -243,10 +243,10 @@ func (tx *Tx) keepLastPushes(s *Session) {
 }
 
 // sweepPushes deletes pushes that no client waits for, oldest first across all sessions, as long as they have expired
-// or their total size exceeds its share of the byte budget. It runs at the end of each log entry, and deletes a bounded
+// or their total size exceeds its share of the disk budget. It runs at the end of each log entry, and deletes a bounded
 // number.
 func (tx *Tx) sweepPushes() {
-	limit := tx.cluster.GetByteBudget() / wire.PushHistoryDivisor
+	limit := tx.cluster.GetDiskBudget() / wire.PushHistoryDivisor
 	for spare := pushSweepMax + tx.pushedBytes/wire.PastPushOverheadBytes; spare > 0; {
 		bytes := tx.PushHistoryBytes()
 		if bytes == 0 {

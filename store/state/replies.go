@@ -27,7 +27,7 @@ func (q Size) Exceeds(count, bytes int) bool { return q.Count > count || q.Bytes
 // size returns the bytes, with an overhead for each item.
 func (q Size) size(overhead int) int { return q.Bytes + q.Count*overhead }
 
-// Charge returns the bytes that replies of this size count against the byte budget.
+// Charge returns the bytes that replies of this size count against the disk budget.
 func (q Size) Charge() int { return q.size(wire.EntryOverheadBytes) }
 
 func (q *Size) code(c *table.Coder) {
@@ -65,7 +65,7 @@ func (w *Window) code(c *table.Coder) {
 	c.Bool(&w.Guest)
 }
 
-// Charge returns the bytes that the window counts against the byte budget, without its replies.
+// Charge returns the bytes that the window counts against the disk budget, without its replies.
 func (w *Window) Charge() int {
 	return len(w.Client) + len(w.Identity) + len(w.Tab) + wire.EntryOverheadBytes
 }

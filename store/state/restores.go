@@ -36,7 +36,7 @@ var restores = table.Declare(&table.Table[Restore]{
 	},
 	Valid:  func(v *Restore) bool { return v.Draft.isValid() },
 	Spaces: func(v *Restore) []*table.Space { return v.Draft.Spaces() },
-	Charge: (*Restore).bytes, Sums: []*table.Sum[Restore]{coldInRestores, restoreCount},
+	Charge: (*Restore).bytes, Sums: []*table.Sum[Restore]{restoreCount},
 	Expiry: &table.Expiry[Restore]{
 		Clock: table.EntryTime, At: func(v *Restore) *uint64 { return &v.untilUS }, Prompt: true,
 		Removed: func(w table.Writable, v *Restore) { w.(*Tx).dropDraft(v) },

@@ -10,7 +10,7 @@ import (
 )
 
 // Revocations holds the revocations of access, ordered by session and identity. An empty session or identity matches
-// all. Change the table with Tx.MergeRevocation and Tx.LiftRevocation. It does not count against the byte budget,
+// all. Change the table with Tx.MergeRevocation and Tx.LiftRevocation. It does not count against the disk budget,
 // because a full cluster must be able to revoke.
 //
 // A revocation with an identity outlives its session, because a shared session may be opened again with the same

@@ -205,5 +205,5 @@ func IsValidRecord(r *wire.CellRecord) bool {
 		(r.GetOutgoing() == nil || IsValidHandoff(r.GetOutgoing())) &&
 		(r.GetIncoming() == nil || IsValidHandoff(r.GetIncoming())) &&
 		(settings == nil || IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) && IsValidTrust(settings.GetTrust()) &&
-			settings.GetByteBudget() != 0 && settings.GetDiskBudget() != 0)
+			settings.GetRedisBudget() != 0 && settings.GetDiskBudget() != 0)
 }

@@ -42,7 +42,6 @@ var Sessions = table.Declare(&table.Table[Session]{
 		usageOfAddress,
 		usageOfToken,
 		historyOfSessions,
-		coldInSessions,
 	},
 })
 
@@ -113,7 +112,7 @@ type Session struct {
 	SuspectsNumber uint64
 
 	// Rows holds the session's keys, replies, timers, members, listing and owner history: its rows of all tables with
-	// InSpace, except pushes and items. The rows count towards the byte budget and the session's quotas, move with the
+	// InSpace, except pushes and items. The rows count towards the disk budget and the session's quotas, move with the
 	// session, and are removed with it.
 	Rows   table.Space
 	Pushes PushLog

@@ -35,7 +35,7 @@ var stagedCopies = table.Declare(&table.Table[stagedItems]{
 			l.items.Code(c, s.id)
 		})
 	},
-	Charge: (*stagedItems).bytes, Spaces: (*stagedItems).spaces, Sums: []*table.Sum[stagedItems]{coldInStagedItems},
+	Charge: (*stagedItems).bytes, Spaces: (*stagedItems).spaces,
 })
 
 func (s *stagedItems) spaces() (list []*table.Space) {

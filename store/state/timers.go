@@ -48,7 +48,7 @@ func timerKey(k table.Key, id *wire.TimerID) table.Key {
 // against the budgets. Recording a failure fits into this allowance, so it is never refused for lack of space (S9).
 const TimerStateFreeBytes = 384
 
-// TimerBytes returns the bytes that a timer counts towards wire.StateBytesMax and the byte budget, or 0 if t is nil. A
+// TimerBytes returns the bytes that a timer counts towards wire.StateBytesMax and the disk budget, or 0 if t is nil. A
 // parked stream must not take the space of a key, so it counts only in Usage.ParkedBytes.
 func TimerBytes(t *wire.Timer) int {
 	if t == nil || t.GetState().GetStream().GetParked() {

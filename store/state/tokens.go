@@ -34,7 +34,7 @@ func IsUsedUp(t *wire.JoinToken) bool { return len(t.GetUses()) >= int(t.GetNode
 // JoinTokens returns all join tokens, sorted by id, including those that are used up, revoked or recently expired.
 func (r *Reader) JoinTokens() []*wire.JoinToken { return slices.Collect(JoinTokens.All(r)) }
 
-// apiTokens holds the API tokens by name. They are not charged to the byte budget.
+// apiTokens holds the API tokens by name. They are not charged to the disk budget.
 var apiTokens = table.Declare(&table.Table[wire.APIToken]{
 	ID: 75, Name: "API tokens", Code: table.Message[wire.APIToken],
 	Key:   func(k table.Key, t *wire.APIToken) table.Key { return k.Tail(t.GetName()) },

@@ -96,7 +96,7 @@ func (t *trial) checkRecordsExpired(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	logf("%d MiB of the disk budget and %d KiB of the byte budget are used", st.DiskBudget.Used>>20, st.ByteBudget.Used>>10)
+	logf("%d MiB of the disk budget are used", st.DiskBudget.Used>>20)
 	const most = uint64((wire.RecordLife+time.Minute)/time.Second) * callsPerSecond * (replyBytes + wire.RecordOverheadBytes)
 	if st.DiskBudget.Used > most {
 		return fmt.Errorf("more than %d MiB: the records do not expire in time", most>>20)

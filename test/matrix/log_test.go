@@ -195,7 +195,7 @@ func (l *replog) crown(id string) {
 		l.commit(
 			p,
 			r,
-			[]*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: clusterID, ByteBudget: 1 << 40}}}},
+			[]*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: clusterID, DiskBudget: 1 << 40}}}},
 		)
 	}
 	for _, e := range survive {

@@ -68,9 +68,9 @@ func (s *stream) divert(b []byte, delay time.Duration) {
 	}
 }
 
-// tightBudget lowers the byte budget again and again, so that for a moment only small writes fit.
+// tightBudget lowers the disk budget again and again, so that for a moment only small writes fit.
 func (n *nemesis) tightBudget() (end func()) {
-	n.w.note("the byte budget comes and goes")
+	n.w.note("the disk budget comes and goes")
 	ctx, stop := context.WithCancel(context.Background())
 	a, rng, done := n.w.admin(), rand.New(rand.NewPCG(n.rng.Uint64(), 8)), make(chan struct{})
 	n.w.spawn(func() {
@@ -78,11 +78,11 @@ func (n *nemesis) tightBudget() (end func()) {
 		defer func() { _ = a.Close() }()
 		for ctx.Err() == nil {
 			call, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-			if limits, err := a.SetLimits(call, admin.LimitsChange{ByteBudget: wire.ByteBudgetDefault}); err == nil {
+			if limits, err := a.SetLimits(call, admin.LimitsChange{DiskBudget: wire.DiskBudgetDefault}); err == nil {
 				time.Sleep(time.Duration(rng.Int64N(int64(lateMax))))
 				_, _ = a.SetLimits(
 					call,
-					admin.LimitsChange{ByteBudget: limits.ByteBudget.Used + padBytes/2},
+					admin.LimitsChange{DiskBudget: limits.DiskBudget.Used + padBytes/2},
 				) // an error leaves either budget
 			}
 			cancel()
@@ -96,13 +96,13 @@ func (n *nemesis) tightBudget() (end func()) {
 	}
 }
 
-// restoreBudget sets the default byte budget, as soon as the cluster responds.
+// restoreBudget sets the default disk budget, as soon as the cluster responds.
 func (w *world) restoreBudget() {
 	a := w.admin()
 	defer func() { _ = a.Close() }()
 	for limit := time.Now().Add(healthyWithin); time.Now().Before(limit); time.Sleep(time.Second) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		_, err := a.SetLimits(ctx, admin.LimitsChange{ByteBudget: wire.ByteBudgetDefault})
+		_, err := a.SetLimits(ctx, admin.LimitsChange{DiskBudget: wire.DiskBudgetDefault})
 		cancel()
 		if err == nil {
 			return

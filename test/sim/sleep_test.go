@@ -195,15 +195,3 @@ func TestSleepingSessionsAreLeftAlone(t *testing.T) {
 		}
 	})
 }
-
-func TestSessionsSleepEarlyNearTheByteBudget(t *testing.T) {
-	sceneOf(t, lightLAN, func(s *stage) {
-		_, err := s.admin.SetLimits(s.c.within(callTime), admin.LimitsChange{ByteBudget: 10 * wire.SessionBytesFixed})
-		rig.Must(t, err)
-		s.openIdle(9)
-		time.Sleep(5 * time.Second)
-		if st := s.status(); st.Sessions.Asleep == 0 || st.ByteBudget.Used >= st.DiskBudget.Used {
-			t.Errorf("%+v, budgets %+v and %+v", st.Sessions, st.ByteBudget, st.DiskBudget)
-		}
-	})
-}

@@ -72,7 +72,7 @@ const tests = {
     await signIn(shop.dashboardToken)
     await see('#health', /^healthy/)
     await page.reload()
-    await see('#totals', /Byte budget/)
+    await see('#totals', /Redis budget/)
     assert.doesNotMatch(await textOf('body'), /memory/i)
     assert.deepEqual(await browser.cookies(), [])
   },

@@ -25,9 +25,9 @@ forgetAfter: 1m
 # The Secret with ca.crt, ca.key and cluster.key. Default: RELEASE-pki.
 pkiSecret: ""
 
-# The total size of a cell's awake sessions and Redis keys. Keep it at half of the memory limit at most.
+# The total size of the Redis keys. Keep it at half of the memory limit at most.
 # Change it here: a pod that starts overrides `baton settings set`. The disk budget is a quarter of a volume.
-byteBudget: 512MiB
+redisBudget: 512MiB
 resources:
   requests: { cpu: "1", memory: 1Gi }
   limits: { memory: 1Gi }

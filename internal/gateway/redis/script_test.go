@@ -335,7 +335,7 @@ func TestLargeScripts(t *testing.T) {
 	}
 }
 
-// The byte budget has no space for one of the scripts that share a write. The others do not see
+// The Redis budget has no space for one of the scripts that share a write. The others do not see
 // what it wrote, and it changes nothing.
 func TestScriptsWithoutSpace(t *testing.T) {
 	m := newMemory()

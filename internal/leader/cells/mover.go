@@ -155,7 +155,7 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 	cmd := &wire.ExpectSlots{Handoff: h}
 	m.client.cfg.View(func(st *store.Reader) { cmd.FeatureLevel = st.FeatureLevel() })
 	for sum := range scan(m.client, h, store.Cells.ScanSessions) {
-		cmd.Bytes, cmd.DiskBytes = cmd.Bytes+sum.Bytes-sum.ColdBytes, cmd.DiskBytes+sum.Bytes
+		cmd.DiskBytes += sum.Bytes
 	}
 	if err := m.client.checkDisks(ctx, cmd); err != nil {
 		return err
@@ -173,7 +173,7 @@ func (m *mover) explainRefusal(h *wire.Handoff, err error) error {
 	case wire.Code_BUDGET_EXCEEDED:
 		return wire.Errorf(
 			code,
-			"cell %s has no room for the next slots: raise the byte budget or the disk budget with `baton settings`, or add a cell",
+			"cell %s has no room for the next slots: raise the disk budget with `baton settings`, or add a cell",
 			name,
 		)
 	case wire.Code_UPGRADE_NOT_FINAL:

@@ -83,7 +83,7 @@ func newWorld(t *testing.T, workers ...string) *world {
 		w.wg.Wait()
 		w.log.Close()
 	})
-	w.must(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: testCluster, ByteBudget: 1 << 40}}})
+	w.must(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: testCluster, DiskBudget: 1 << 40}}})
 	for _, id := range workers {
 		w.register(id)
 		w.hear(id, true)

@@ -62,7 +62,7 @@ func newParts(t *testing.T) *parts {
 	t.Cleanup(log.Close)
 	log.Commit(
 		&wire.Command{
-			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), ByteBudget: 1 << 30}},
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), RedisBudget: 1 << 30}},
 		},
 	)
 	p := &parts{log: log, services: peer.NewServices()}

@@ -15,20 +15,20 @@ import (
 // SnapshotInfo summarizes the replicated state in a backup, on a surviving
 // server, or in a new cluster created from either.
 type SnapshotInfo struct {
-	ClusterID    string           `json:"cluster_id"`
-	Index        uint64           `json:"index"`
-	LogTimeUS    uint64           `json:"log_time_us"`
-	Epoch        uint64           `json:"epoch"` // the highest epoch issued; later epochs are above it
-	FeatureLevel uint32           `json:"feature_level"`
-	StateHash    string           `json:"state_hash"`
-	Sessions     int              `json:"sessions"`
-	Attached     int              `json:"attached"`
-	Migrations   int              `json:"migrations"` // moves in progress
-	Keys         int              `json:"keys"`       // Redis keys
-	Workers      []string         `json:"workers"`
-	ByteBudget   admin.ByteBudget `json:"byte_budget"`
-	DiskBudget   admin.ByteBudget `json:"disk_budget"`
-	Bytes        int64            `json:"bytes,omitempty"` // the size of the backup file
+	ClusterID    string       `json:"cluster_id"`
+	Index        uint64       `json:"index"`
+	LogTimeUS    uint64       `json:"log_time_us"`
+	Epoch        uint64       `json:"epoch"` // the highest epoch issued; later epochs are above it
+	FeatureLevel uint32       `json:"feature_level"`
+	StateHash    string       `json:"state_hash"`
+	Sessions     int          `json:"sessions"`
+	Attached     int          `json:"attached"`
+	Migrations   int          `json:"migrations"` // moves in progress
+	Keys         int          `json:"keys"`       // Redis keys
+	Workers      []string     `json:"workers"`
+	RedisBudget  admin.Budget `json:"redis_budget"`
+	DiskBudget   admin.Budget `json:"disk_budget"`
+	Bytes        int64        `json:"bytes,omitempty"` // the size of the backup file
 	// WaitingTasks is the number of tasks that are in a wait or a sleep. Only a restore counts them.
 	WaitingTasks int `json:"waiting_tasks,omitempty"`
 	// BackupTarget is the target of the backup policy, if there is one.
@@ -56,7 +56,7 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 		Attached:     counts.Attached,
 		Migrations:   counts.Migrating,
 		Workers:      []string{},
-		ByteBudget:   budgetOf(s.ByteBudget()),
+		RedisBudget:  budgetOf(s.RedisBudget()),
 		DiskBudget:   budgetOf(s.DiskBudget()),
 	}
 	info.Keys, _ = s.KeyCount()
@@ -104,4 +104,4 @@ func InspectSnapshot(r io.Reader, keys ...backup.PrivateKey) (SnapshotInfo, erro
 	return infos[0], nil
 }
 
-func budgetOf(used, limit uint64) admin.ByteBudget { return admin.ByteBudget{Used: used, Limit: limit} }
+func budgetOf(used, limit uint64) admin.Budget { return admin.Budget{Used: used, Limit: limit} }

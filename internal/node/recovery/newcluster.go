@@ -44,8 +44,8 @@ type NewCluster struct {
 	// address, for Restore. Recover reads them from the data directory.
 	Name, MgmtAddr string
 	By             string // the operator's name, which is recorded
-	// ByteBudget and DiskBudget are the new cluster's budgets; 0 keeps the former value.
-	ByteBudget, DiskBudget uint64
+	// RedisBudget and DiskBudget are the new cluster's budgets; 0 keeps the former value.
+	RedisBudget, DiskBudget uint64
 	// BackupKeys lets Restore read a backup that is encrypted to any of them.
 	BackupKeys []backup.PrivateKey
 	// NoBackups removes the target from the new cluster's backup policy. Set it for a copy, which would otherwise write
@@ -315,12 +315,12 @@ func (c NewCluster) recovery() store.Recovery {
 	}
 	now := env.OSClock{}.Wall().UnixMicro()
 	return store.Recovery{
-		Floor:      max(c.EpochFloor, uint64(max(now, 0))),
-		WallUS:     now,
-		By:         by,
-		ByteBudget: c.ByteBudget,
-		DiskBudget: c.DiskBudget,
-		NoBackups:  c.NoBackups,
+		Floor:       max(c.EpochFloor, uint64(max(now, 0))),
+		WallUS:      now,
+		By:          by,
+		RedisBudget: c.RedisBudget,
+		DiskBudget:  c.DiskBudget,
+		NoBackups:   c.NoBackups,
 	}
 }
 

@@ -46,8 +46,8 @@ const LimitsFile = "limits.json"
 // LimitsInForce returns those limits of a cluster that a node's configuration can set, keyed as in LimitsFile.
 func LimitsInForce(st *store.Reader) map[string]uint64 {
 	return map[string]uint64{
-		"byte-budget": st.Cluster().GetByteBudget(),
-		"disk-budget": st.Cluster().GetDiskBudget(),
-		"lease":       uint64(st.LeaseDuration().Microseconds()),
+		"redis-budget": st.Cluster().GetRedisBudget(),
+		"disk-budget":  st.Cluster().GetDiskBudget(),
+		"lease":        uint64(st.LeaseDuration().Microseconds()),
 	}
 }

@@ -22,18 +22,18 @@ func (m Memory) CacheBytes() int {
 	return int(max(min(m/16, 48<<20+m/1024), 4<<20))
 }
 
-// ByteBudget returns the byte budget of a new cluster.
-func (m Memory) ByteBudget() uint64 {
+// RedisBudget returns the Redis budget of a new cluster.
+func (m Memory) RedisBudget() uint64 {
 	if m == 0 {
-		return wire.ByteBudgetDefault
+		return wire.RedisBudgetDefault
 	}
 	return uint64(m/4) >> 20 << 20
 }
 
-// Needed returns how much memory the node may need when a byte budget is full, without the connections of its clients.
-func (m Memory) Needed(byteBudget uint64) uint64 {
+// Needed returns how much memory the node may need when a Redis budget is full, without the connections of its clients.
+func (m Memory) Needed(redisBudget uint64) uint64 {
 	const program = 96 << 20
-	return program + 3*uint64(m.CacheBytes()) + byteBudget + byteBudget/2
+	return program + 3*uint64(m.CacheBytes()) + redisBudget + redisBudget/2
 }
 
 // orAssumed returns m, or 4 GiB if m is unknown.
@@ -47,11 +47,11 @@ func (m Memory) ClientLimits(files int) (unauthenticated, users connlimit.Limits
 	return unauthenticated, users
 }
 
-// UserBytes returns what users may make the node hold while awakeBytes of the byte budget are in use. Both share half of
+// UserBytes returns what users may make the node hold while the Redis keys take keyBytes. Both share half of
 // the memory, and users keep at least an eighth.
-func (m Memory) UserBytes(awakeBytes uint64) int {
+func (m Memory) UserBytes(keyBytes uint64) int {
 	half := m.orAssumed() / 2
-	return half - int(min(awakeBytes, uint64(half/4*3)))
+	return half - int(min(keyBytes, uint64(half/4*3)))
 }
 
 // RedisBytes returns what the clients of the Redis port may hold for commands, replies and subscriptions.

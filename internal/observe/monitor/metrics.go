@@ -62,12 +62,8 @@ var (
 		"sessions_to_spread",
 		"Sessions that the nodes with much less than their share lack. Only a leader that spreads sessions reports more than 0.",
 	)
-	metricKeys   = newMetricDesc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
-	metricBudget = newMetricDesc(
-		"byte_budget_bytes",
-		"Bytes of the awake sessions, without their items, and of the Redis keys, and their limit.",
-		"what",
-	)
+	metricKeys       = newMetricDesc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
+	metricBudget     = newMetricDesc("redis_budget_bytes", "Bytes of the Redis keys, and their limit.", "what")
 	metricDiskBudget = newMetricDesc(
 		"disk_budget_bytes",
 		"Bytes of all sessions, their items and the Redis keys, and their limit.",
@@ -227,7 +223,7 @@ func (src *Sources) collectRaft(to sink) {
 
 func collectState(to sink, s *store.Reader, self string) {
 	counts := s.Counts()
-	bytesUsed, bytesLimit := s.ByteBudget()
+	bytesUsed, bytesLimit := s.RedisBudget()
 	diskUsed, diskLimit := s.DiskBudget()
 	keys, _ := s.KeyCount()
 	to.gauge(metricSessions, float64(counts.Attached), "attached")

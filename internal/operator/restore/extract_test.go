@@ -24,7 +24,7 @@ func apply(t *testing.T, s *store.Store, c *wire.Command) *wire.Result {
 // fill makes an empty store that of a cluster whose log began at a time, and whose session "s" has the content of pages.
 func fill(t *testing.T, s *store.Store, began time.Time, pages []*wire.RestorePage) {
 	id := []byte("id")
-	init := &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: wire.FeatureLevel}
+	init := &wire.InitCluster{ClusterId: id, RedisBudget: 1 << 30, FeatureLevel: wire.FeatureLevel}
 	apply(t, s, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: init}})
 	apply(t, s, &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: began.UnixMicro()}}})
 	begin := &wire.BeginRestore{Session: "s", Nonce: id, SecretHash: id, TtlUs: wire.TTLNeverUS}

@@ -35,7 +35,7 @@ func openReplica(dir string) (_ *replica, err error) {
 	r := &replica{fsm: fsm.New(nil), random: rand.NewChaCha8([32]byte{})}
 	r.snapshots, err = r.fsm.OpenDatabase(database.Config{Path: dir + "/db"}, raft.NewInmemSnapshotStore(), func() {})
 	if err == nil {
-		cluster := &wire.InitCluster{ClusterId: []byte("cluster"), ByteBudget: 1 << 40, FeatureLevel: wire.FeatureLevel}
+		cluster := &wire.InitCluster{ClusterId: []byte("cluster"), DiskBudget: 1 << 40, FeatureLevel: wire.FeatureLevel}
 		worker := &wire.RegisterWorker{Id: owner.Worker, Name: "n", Nonce: []byte("nonce")}
 		_, err = r.apply([]*wire.Command{
 			{Kind: &wire.Command_InitCluster{InitCluster: cluster}},

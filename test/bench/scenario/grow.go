@@ -251,7 +251,7 @@ func (s *growSizeJSON) summarize(idle, busy period) {
 		s.WriteSyncs += perWrite("baton_log_writes_total")
 		s.WriteDiskBytes += perWrite(counterDisk)
 		entries += perWrite("baton_log_entries_total")
-		s.StateBytes = max(s.StateBytes, last.values[`baton_byte_budget_bytes{what="used"}`])
+		s.StateBytes = max(s.StateBytes, last.values[`baton_disk_budget_bytes{what="used"}`])
 		s.MemoryBytes = max(s.MemoryBytes, last.values[gaugeMemory]*1024)
 		if last.values["baton_raft_leader"] == 1 {
 			s.IdleLeaderCPU += idle.rate(i, counterCPU) / float64(s.Cells)

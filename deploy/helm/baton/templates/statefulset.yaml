@@ -84,8 +84,8 @@ spec:
             {{- with .Values.forgetAfter }}
             - --set=replace-dead-after={{ . }}
             {{- end }}
-            {{- with .Values.byteBudget }}
-            - --set=byte-budget={{ . }}
+            {{- with .Values.redisBudget }}
+            - --set=redis-budget={{ . }}
             {{- end }}
             - --http=0.0.0.0:7402
             {{- if .Values.web.enabled }}

@@ -110,7 +110,7 @@ export function showCluster(status) {
     ),
     status.keys > 0 && figure('Redis keys', count(status.keys)),
     figure('Writes to the log', commandRate === undefined ? '–' : round(commandRate), 'per second'),
-    budgetFigure('Byte budget', status.byte_budget),
+    budgetFigure('Redis budget', status.redis_budget),
     budgetFigure('Disk budget', status.disk_budget),
     backupFigure(status),
   )
