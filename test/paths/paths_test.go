@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-const resultsPage = "../../docs/reference/paths.md"
+const resultsPage = "README.md"
 
 func TestPaths(t *testing.T) {
 	all := os.Getenv("BATON_PATHS") != ""

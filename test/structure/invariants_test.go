@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-const invariantsPage = "docs/reference/invariants.md"
+const invariantsPage = "test/INVARIANTS.md"
 
 var (
 	// promiseItem matches the start of a promise in ARCHITECTURE.md, such as "- **P1 One owner.**".

@@ -51,7 +51,7 @@ const (
 )
 
 // request is a message that gives an app work: "run" for a handler or a hook, "task" for an attempt of a task, or
-// "room" for the hosting of a room. docs/reference/app-protocol.md describes the fields.
+// "room" for the hosting of a room. sdk/PROTOCOL.md describes the fields.
 type request struct {
 	Type      string          `json:"type"`
 	ID        uint64          `json:"id"`

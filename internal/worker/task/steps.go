@@ -22,7 +22,7 @@ import (
 const GroupStepsMax = 1000
 
 // Steps enforces the rules for the steps and waits of one attempt, for tasks in every language. An SDK only asks, runs
-// a step's function, and reports. The rules are W1 to W12 in docs/reference/invariants.md.
+// a step's function, and reports. The rules are W1 to W12 in internal/worker/DESIGN.md.
 //
 // A task's function always runs from its start. For each step that has an outcome in the journal, it gets that outcome
 // without running the step: that is the replay. Replay is safe only if the code asks for the same names as before, so

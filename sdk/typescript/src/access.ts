@@ -3,7 +3,7 @@ import type { Channel } from './collections.js'
 
 /**
  * An opaque record of the times that a user has lost access, through `tx.expel` or a revocation, up to some moment. A
- * node compares the record with the current one to detect a later loss of access; see docs/reference/app-protocol.md.
+ * node compares the record with the current one to detect a later loss of access; see sdk/PROTOCOL.md.
  */
 export interface AccessMark {
   expulsions: string

@@ -1,4 +1,4 @@
-// The messages that a node sends; see docs/reference/app-protocol.md.
+// The messages that a node sends; see sdk/PROTOCOL.md.
 import type { AccessMark } from './access.js'
 import { InvalidValueError } from './refusals.js'
 import type { StreamEnd } from './streams/types.js'

@@ -1,5 +1,5 @@
 // The app's side of a workflow's steps and waits: it asks the node which steps must run, runs their functions, and
-// reports the outcomes. The node enforces the rules; see "Steps" in docs/reference/app-protocol.md.
+// reports the outcomes. The node enforces the rules; see "Steps" in sdk/PROTOCOL.md.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Cancellation } from './cancellation.js'
 import type { NamedStep, StepFunction } from './context.js'

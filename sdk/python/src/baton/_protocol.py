@@ -1,4 +1,4 @@
-"""The names, members and errors of the app protocol; see docs/reference/app-protocol.md."""
+"""The names, members and errors of the app protocol; see sdk/PROTOCOL.md."""
 
 import functools
 import re

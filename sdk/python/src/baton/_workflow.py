@@ -1,4 +1,4 @@
-"""The steps and waits of one attempt of a task. The node has their rules; see docs/reference/app-protocol.md."""
+"""The steps and waits of one attempt of a task. The node has their rules; see sdk/PROTOCOL.md."""
 
 import asyncio
 import functools
