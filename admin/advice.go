@@ -50,6 +50,10 @@ func (st *Status) Advice() (out []string) {
 		}
 	}
 	for _, n := range st.Nodes {
+		if st.votesAlone(n) {
+			out = append(out, "only "+n.Name+" votes, so the other nodes stop with it: "+
+				"they get votes once two of them serve, and target-voters is at least 3")
+		}
 		if n.DrainedBy != "" && n.Sessions > 0 {
 			out = append(
 				out,
@@ -90,6 +94,12 @@ func (st *Status) Advice() (out []string) {
 		}
 	}
 	return out
+}
+
+// votesAlone reports whether n is the only voter of a cell that has further nodes.
+func (st *Status) votesAlone(n NodeStatus) bool {
+	others := slices.DeleteFunc(slices.Clone(st.Nodes), func(o NodeStatus) bool { return o.ID == n.ID || o.Cell != n.Cell })
+	return n.Voter && len(others) > 0 && !slices.ContainsFunc(others, func(o NodeStatus) bool { return o.Voter })
 }
 
 // budgetWarningPercent is the use of a budget from which Advice warns about it.

@@ -278,7 +278,8 @@ func (a *Client) TransferLeader(ctx context.Context) error {
 	return err
 }
 
-// Promote makes a node a voter. It returns RETRY if the node has not caught up with the log.
+// Promote makes a node a voter. It returns RETRY if the node is starting or has not caught up with the log, and
+// QUORUM_AT_RISK for the second of two nodes.
 func (a *Client) Promote(ctx context.Context, node string) (ServerChange, error) {
 	return call(ctx, a, MethodPromote, NodeRef{Node: node})
 }

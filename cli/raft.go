@@ -57,7 +57,7 @@ func newRaftPromoteCmd(con *console) *cobra.Command {
 	return bindServerChange(con, &clusterFlags{}, &cobra.Command{
 		Use:     "promote NODE",
 		Short:   "Give a node that follows a vote",
-		Long:    "Its log must have caught up. A node beyond the setting target-voters joins without a vote;\nwhere a vote is missing, or its voter is dead for long, it gets it by itself.",
+		Long:    "It must serve, and have caught up. A node beyond the setting target-voters joins without a vote;\nwhere a vote is missing, or its voter is dead for long, it gets it by itself.",
 		Example: "  baton raft promote n4",
 		Args:    cobra.ExactArgs(1),
 	}, func(c admin.ServerChange) string { return c.Node + " votes" },

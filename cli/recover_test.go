@@ -169,10 +169,11 @@ func (d *disaster) held(n *localcluster.Node) []uint64 {
 }
 
 // rejoin starts another node on what it holds of the former cluster, which keeps
-// it out, and wiped, as a new node.
+// it out. Then both other nodes are wiped, and join as new nodes.
 func (d *disaster) rejoin(survivor *localcluster.Node) {
 	d.t.Helper()
-	other := d.Nodes[slices.IndexFunc(d.Nodes, func(n *localcluster.Node) bool { return n != survivor })]
+	others := slices.DeleteFunc(slices.Clone(d.Nodes), func(n *localcluster.Node) bool { return n == survivor })
+	other := others[0]
 	if err := d.StartNode(other); err != nil {
 		d.t.Fatal(err)
 	}
@@ -184,20 +185,21 @@ func (d *disaster) rejoin(survivor *localcluster.Node) {
 	if said := other.Process.Tail(5); !strings.Contains(said, "wrong_cluster") || !strings.Contains(said, survivor.Mgmt) {
 		d.t.Errorf("the former cluster's node ended with: %s", said)
 	}
-	if err := os.RemoveAll(d.data(other)); err != nil {
-		d.t.Fatal(err)
+	for _, n := range others {
+		if err := errors.Join(os.RemoveAll(d.data(n)), d.StartNode(n)); err != nil {
+			d.t.Fatal(err)
+		}
+		d.SetUnreachable(n.Name, false)
 	}
-	if err := d.StartNode(other); err != nil {
-		d.t.Fatal(err)
+	for _, n := range others {
+		awaitNode(
+			d.t,
+			d.Cluster,
+			n.Name,
+			"it votes",
+			func(s admin.NodeStatus) bool { return s.Reachable && s.Voter && s.State == "active" },
+		)
 	}
-	d.SetUnreachable(other.Name, false)
-	awaitNode(
-		d.t,
-		d.Cluster,
-		other.Name,
-		"it votes",
-		func(s admin.NodeStatus) bool { return s.Reachable && s.Voter && s.State == "active" },
-	)
 	d.run(exitOK, "verify")
 }
 

@@ -53,6 +53,8 @@ type Config struct {
 	// Voter allows the leader to make this node a Raft voter. The node stays a non-voter while the cluster has enough
 	// voters.
 	Voter bool
+	// Serves, if set, reports whether this node has finished its start. The node gets no vote before that.
+	Serves func() bool
 	// TargetVoters is the number of voters that this node maintains while it
 	// leads. Further servers are non-voters, and are promoted when a voter is
 	// missing. The default is VotersMin, or Expect if that is larger.

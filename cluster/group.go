@@ -109,7 +109,7 @@ func (c *Cluster) AwaitSnapshot(ctx context.Context) error {
 // start.
 func (c *Cluster) TakeSnapshot() error { return c.group.TakeSnapshot() }
 
-// PromoteToVoter makes the non-voter with the given id a voter, if its log has caught up. Call it on the leader. See
+// PromoteToVoter makes the non-voter with the given id a voter, if it is ready. Call it on the leader. See
 // [group.Voters.Promote] for the errors.
 func (c *Cluster) PromoteToVoter(ctx context.Context, id string) error {
 	return c.group.Voters().Promote(ctx, id)

@@ -62,6 +62,7 @@ func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindR
 		Removed: c.group.LeaderTerm() != nil &&
 			c.isRemoved(req.GetNode()),
 		Level:        c.record.Level(),
+		Starting:     c.cfg.Serves != nil && !c.cfg.Serves(),
 		Stopping:     c.declines.Load(),
 		DiskState:    uint32(c.group.DiskState()),
 		OutOfContact: c.group.IsOutOfContact(),
@@ -174,7 +175,7 @@ func (c *Cluster) serveJoin(ctx context.Context, req *wire.JoinReq) (*wire.JoinR
 			}
 		}
 		// A new server joins as a non-voter. If a voter is missing, the autopilot
-		// promotes the server once it has caught up.
+		// promotes the server once it serves.
 		return c.group.Voters().AddOrRelocateServer(ctx, req.GetNode(), req.GetAddr())
 	})
 	if err != nil {

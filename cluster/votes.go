@@ -111,6 +111,20 @@ func (c *Cluster) AwaitVoterChange(ctx context.Context) error {
 	return nil
 }
 
+// KeepsQuorum asks the voters, and reports whether a majority of them runs and is not stopping.
+func (c *Cluster) KeepsQuorum(ctx context.Context) bool {
+	keeps, _ := c.group.Voters().Survey(ctx)
+	return keeps
+}
+
+// HandOver is TransferLeadership for a leader that leaves its cluster. If no other node votes, one gets a vote first.
+func (c *Cluster) HandOver(ctx context.Context) error {
+	if err := c.group.Voters().PromoteSuccessor(ctx); err != nil {
+		return err
+	}
+	return c.TransferLeadership(ctx)
+}
+
 // hasSpares reports whether this node is a voter and the configuration has a
 // non-voter.
 func (c *Cluster) hasSpares() (spares bool) {

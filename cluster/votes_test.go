@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -125,4 +126,32 @@ func TestUnheardNewNodeWaits(t *testing.T) {
 	if nodes[0].c.expectsPromotion(&wire.VotesResp{Open: 1}) {
 		t.Error("a voter waits for a vote")
 	}
+}
+
+// TestSingleVoterWaitsForTwoThatServe: neither a second node nor a third that is still starting gets a vote.
+func TestSingleVoterWaitsForTwoThatServe(t *testing.T) {
+	t.Parallel()
+	nodes := newCluster(t, 1, nil)
+	first := nodes[0]
+	join := func(name string, serves func() bool) {
+		n := newTestNode(t, name)
+		n.edit = func(c *Config) { c.Serves = serves }
+		t.Cleanup(n.close)
+		n.mustOpen(0, first.addr)
+		waitReady(t, n)
+		nodes = append(nodes, n)
+		awaitLooks(t, nodes)
+		if v := voting(t, nodes); len(v) != 1 {
+			t.Fatalf("%v vote after the %s node has joined", v, name)
+		}
+	}
+	join("second", nil)
+	rig.Eventually(t, "the second node is ready", func() bool { return len(nodes[1].c.Faults()) == 0 })
+	if err := first.c.PromoteToVoter(testCtx(t), nodes[1].id.ID); wire.CodeOf(err) != wire.Code_QUORUM_AT_RISK {
+		t.Errorf("an operator promotes the second node: %v", err)
+	}
+	var serves atomic.Bool
+	join("third", serves.Load)
+	serves.Store(true)
+	rig.Eventually(t, "three voters", func() bool { return len(voting(t, nodes)) == 3 })
 }

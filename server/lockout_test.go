@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -35,7 +36,7 @@ func startMachines(t *testing.T, names ...string) *machines {
 	for _, name := range names {
 		m.run(m.enrolWith(name, m.joinToken(m.on(0))))
 	}
-	m.awaitVoters(min(3, len(m.Nodes)))
+	m.awaitVoters(min(3, group.OddVoters(len(m.Nodes))))
 	return m
 }
 

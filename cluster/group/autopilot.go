@@ -8,8 +8,8 @@ import (
 )
 
 // autopilot maintains the number of voters while this node leads. If a voter is
-// missing, it promotes a willing non-voter as soon as that server has caught
-// up, because the next crash could cost the quorum. It replaces a dead voter
+// missing, it promotes a willing non-voter as soon as that server is
+// ready, because the next crash could cost the quorum. It replaces a dead voter
 // after ReplaceAfter, or at once if a new server has joined, which was probably
 // started as the replacement. If there are too many voters, as after an
 // interrupted change, it demotes a dead voter without a replacement. While all
@@ -79,6 +79,12 @@ func (v *Voters) wantedVoters() int {
 	return v.g.cfg.Tuning.TargetVoters(own)
 }
 
+// votesAlone reports whether this leader stays the only voter, given the number of servers that could vote. A group of
+// two stops when either fails, so one voter becomes three or stays alone, unless the operator has asked for two.
+func (v *Voters) votesAlone(candidates int) bool {
+	return v.Count() == 1 && candidates < 2 && v.wantedVoters() != 2
+}
+
 // replaceAfter returns how long a voter must be dead before it is replaced. A negative result means never.
 func (v *Voters) replaceAfter() time.Duration {
 	return v.g.cfg.Tuning.ReplaceDeadAfter(v.g.cfg.ReplaceAfter)
@@ -135,8 +141,8 @@ func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending b
 	}
 	spares := v.findSpares(ctx, "")
 	switch {
-	case spares.ready == "" && !surplus:
-		return spares.late != "" && missing, nil
+	case spares.ready == "" && !surplus, v.votesAlone(spares.readyCount):
+		return spares.late != "" && (missing || spares.fresh), nil
 	case missing:
 		return true, v.WithChangeLock(func() error {
 			if v.Count() >= v.wantedVoters() { // another change has promoted a server meanwhile

@@ -28,12 +28,26 @@ type Voters struct {
 	votersSeen atomic.Int64
 }
 
-// Promote makes a non-voter a voter, once its log has caught up. It does
+// Promote makes a non-voter a voter, once it serves and has caught up. It does
 // nothing if the server already votes. Errors: NOT_LEADER, CHANGE_UNDER_WAY,
-// UNKNOWN_SERVER, BAD_REQUEST (it was started as a non-voter), RETRY (it has
-// not caught up), UNAVAILABLE (it does not respond), QUORUM_AT_RISK.
+// UNKNOWN_SERVER, BAD_REQUEST (it was started as a non-voter), RETRY (it is
+// starting or behind), UNAVAILABLE (it does not respond), QUORUM_AT_RISK.
 func (v *Voters) Promote(ctx context.Context, id string) error {
-	return v.WithChangeLock(func() error { return v.promote(ctx, id) })
+	return v.WithChangeLock(func() error {
+		if s, err := v.g.Server(id); err == nil && !s.Voter && v.votesAlone(v.findSpares(ctx, "").readyCount) {
+			return wire.Errorf(wire.Code_QUORUM_AT_RISK, "two voters stop when either fails: start a third node, or set target-voters=2")
+		}
+		return v.promote(ctx, id)
+	})
+}
+
+// PromoteSuccessor gives a spare a vote if this leader is the only voter, so that the leader can hand over and leave.
+// Errors: NOT_LEADER, CHANGE_UNDER_WAY, UNAVAILABLE, QUORUM_AT_RISK, RETRY (no spare is ready yet).
+func (v *Voters) PromoteSuccessor(ctx context.Context) error {
+	if v.Count() > 1 {
+		return nil
+	}
+	return v.WithChangeLock(func() error { return v.promoteSpare(ctx, v.g.cfg.ID) })
 }
 
 func (v *Voters) promote(ctx context.Context, id string) error {
@@ -47,6 +61,8 @@ func (v *Voters) promote(ctx context.Context, id string) error {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "server %s does not answer at %s, so it gets no vote: %v", id, s.Addr, err)
 	case !w.willing:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "server %s was started not to vote: start it again with --role server,worker", id)
+	case w.starting:
+		return wire.Errorf(wire.Code_RETRY, "server %s is starting: retry when it serves", id)
 	case !w.caughtUp():
 		return wire.Errorf(wire.Code_RETRY, "server %s is %d log entries behind: retry when it has caught up", id, w.behind)
 	}
@@ -144,10 +160,11 @@ func (v *Voters) chooseReplacement(ctx context.Context, id, with string) (string
 // spares summarizes the servers that could be given a vote: non-voters that respond, are willing to vote, and whose
 // disk is not full.
 type spares struct {
-	// ready is the id of the best server to promote: its log has caught up, and among such servers its zone has the
-	// fewest voters. It is empty if no candidate has caught up.
-	ready string
-	// late is the id of a server that could be promoted once its log has caught up, or empty if there is none.
+	// ready is the id of the best server to promote: it serves and has caught up, and among the readyCount such servers
+	// its zone has the fewest voters. It is empty if there is none.
+	ready      string
+	readyCount int
+	// late is the id of a server that could be promoted once it is ready, or empty if there is none.
 	late string
 	// fresh is true if one of the candidates has recently joined with an empty disk. Such a server was probably started
 	// to replace a lost voter.
@@ -164,10 +181,13 @@ func (v *Voters) findSpares(ctx context.Context, replaced string) (found spares)
 		switch {
 		case !a.isSpare():
 			continue
-		case !a.caughtUp():
+		case !a.isReady():
 			found.late = cmp.Or(found.late, a.ID)
-		case found.ready == "" || votes[a.zone] < fewest:
-			found.ready, fewest = a.ID, votes[a.zone]
+		default:
+			found.readyCount++
+			if found.ready == "" || votes[a.zone] < fewest {
+				found.ready, fewest = a.ID, votes[a.zone]
+			}
 		}
 		found.fresh = found.fresh || a.fresh
 	}
@@ -211,7 +231,7 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 }
 
 // promoteSpare promotes a non-voter to replace a voter that is about to leave, whose id is the argument. It fails with
-// RETRY if there are candidates but none has caught up yet. It does nothing if there is no candidate, or if the group
+// RETRY if there are candidates but none is ready yet. It does nothing if there is no candidate, or if the group
 // has more voters than its target.
 func (v *Voters) promoteSpare(ctx context.Context, leaving string) error {
 	if v.Count() > v.wantedVoters() {
@@ -221,7 +241,7 @@ func (v *Voters) promoteSpare(ctx context.Context, leaving string) error {
 	case found.ready != "":
 		return v.promote(ctx, found.ready)
 	case found.late != "":
-		return wire.Errorf(wire.Code_RETRY, "server %s is to take over the vote, and has not caught up yet: retry in a moment", found.late)
+		return wire.Errorf(wire.Code_RETRY, "server %s is to take over the vote, and is not ready yet: retry in a moment", found.late)
 	}
 	return nil
 }
@@ -356,10 +376,10 @@ func (v *Voters) setAddr(ctx context.Context, id, addr string) error {
 // CountVotes requests the status of the other servers, and reports how far the group is from its target number of
 // voters. Call it on the leader. The fields of the result are:
 //
-//   - Open: how many voters the group has fewer than its target.
+//   - Open: how many voters the group has fewer than its target; 0 while the leader stays the only voter.
 //   - Silent: the voters that do not respond; 0 if dead voters are never replaced.
 //   - Pending: the promotions that are due, and for which a server is available.
-//   - Missing: the voters that the group has lost, less Pending.
+//   - Missing: the voters that the group has lost, and for which no server is available.
 //
 // The callback missingVotes gets the current number of voters, and returns how many voters the group has lost. While
 // the voters are being changed, the result has only Pending = 1.
@@ -393,8 +413,9 @@ func (v *Voters) CountVotes(ctx context.Context, missingVotes func(voters int) i
 	if _, due := planVoteMove(answers, v.g.cfg.ID, v.wantedVoters()); due {
 		pending = max(pending, 1)
 	}
-	return &wire.VotesResp{
-		Pending: uint32(pending), Missing: uint32(max(missingVotes(voters)-pending, 0)),
-		Open: uint32(open), Silent: uint32(silent),
+	missing := uint32(max(missingVotes(voters)-pending, 0))
+	if v.votesAlone(able) {
+		return &wire.VotesResp{Missing: missing}
 	}
+	return &wire.VotesResp{Pending: uint32(pending), Missing: missing, Open: uint32(open), Silent: uint32(silent)}
 }

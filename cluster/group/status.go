@@ -16,6 +16,8 @@ import (
 type serverStatus struct {
 	id      string
 	willing bool
+	// starting is true until the server's node serves. Its start may still fail.
+	starting bool
 	// stopping is true if the server is shutting down, or leaving the cluster.
 	stopping bool
 	// fresh is true if the server started with an empty disk, and the cluster has not had all its voters since. Such a
@@ -35,6 +37,9 @@ type serverStatus struct {
 // commit that needs it.
 func (w serverStatus) caughtUp() bool { return w.behind <= promoteBehindMax }
 
+// isReady reports whether the group can rely on the server for a quorum.
+func (w serverStatus) isReady() bool { return !w.starting && w.caughtUp() }
+
 // requestStatus requests a server's status. It fails if the server does not respond, or another
 // node responds at its address.
 func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, error) {
@@ -50,6 +55,7 @@ func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, erro
 	}
 	return serverStatus{
 		willing:      resp.GetVotes(),
+		starting:     resp.GetStarting(),
 		stopping:     resp.GetStopping(),
 		fresh:        resp.GetFresh(),
 		behind:       commit - min(commit, resp.GetLast()),

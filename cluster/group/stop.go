@@ -60,8 +60,8 @@ func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire
 		case v.changing.Load():
 			return nil, wire.Errorf(wire.Code_CHANGE_UNDER_WAY, "the voters are changing: try again in a moment")
 		}
-		lost := v.chooseVoterToReplace(ctx)
-		if lost == "" {
+		keepsQuorum, lost := v.Survey(ctx)
+		if keepsQuorum || lost == "" {
 			break
 		}
 		replacement, err := v.Replace(ctx, lost, "")
@@ -80,9 +80,9 @@ func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire
 	return &wire.VotesResp{}, nil
 }
 
-// chooseVoterToReplace returns the id of a voter that does not respond or, if all respond, of a voting follower that is
-// stopping. It returns "" if a majority of the voters responds and is not stopping, so that no replacement is needed.
-func (v *Voters) chooseVoterToReplace(ctx context.Context) string {
+// Survey reports whether a majority of the voters responds and is not stopping. lost is the id of a voter that does not
+// respond or, if all respond, of another voter that is stopping. It is "" if there is neither.
+func (v *Voters) Survey(ctx context.Context) (keepsQuorum bool, lost string) {
 	var voters, staying int
 	var silent, stopping string
 	for _, a := range v.g.requestStatuses(ctx) {
@@ -99,8 +99,5 @@ func (v *Voters) chooseVoterToReplace(ctx context.Context) string {
 		}
 		voters++
 	}
-	if staying > voters/2 {
-		return ""
-	}
-	return cmp.Or(silent, stopping)
+	return staying > voters/2, cmp.Or(silent, stopping)
 }

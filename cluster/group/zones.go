@@ -41,7 +41,7 @@ func planVoteMove(servers []statusResponse, leader string, wanted int) (move vot
 			if s.ID != leader && n > most {
 				move.from, most = s.ID, n
 			}
-		case s.isSpare() && s.caughtUp() && s.zone != "" && (move.to == "" || n < fewest):
+		case s.isSpare() && s.isReady() && s.zone != "" && (move.to == "" || n < fewest):
 			move.to, fewest = s.ID, n
 		}
 	}

@@ -677,6 +677,7 @@ type FindResp struct {
 	Last         uint64                 `protobuf:"varint,46,opt,name=last,proto3" json:"last,omitempty"`                                        // index of the newest entry in its log
 	Fresh        bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                      // the node started without data and has not yet been part of a complete cluster
 	Removed      bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                  // the node is the leader, and the requester is not a server of its cluster
+	Starting     bool                   `protobuf:"varint,49,opt,name=starting,proto3" json:"starting,omitempty"`                                // the node does not serve yet, and its start may still fail
 	Stopping     bool                   `protobuf:"varint,270,opt,name=stopping,proto3" json:"stopping,omitempty"`                               // the node is shutting down or leaving
 	Level        uint32                 `protobuf:"varint,300,opt,name=level,proto3" json:"level,omitempty"`                                     // the feature level that the node's log may hold
 	Cell         string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                                        // as in PeerHello
@@ -800,6 +801,13 @@ func (x *FindResp) GetFresh() bool {
 func (x *FindResp) GetRemoved() bool {
 	if x != nil {
 		return x.Removed
+	}
+	return false
+}
+
+func (x *FindResp) GetStarting() bool {
+	if x != nil {
+		return x.Starting
 	}
 	return false
 }
@@ -4833,7 +4841,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x16\n" +
 	"\x06expect\x18\x04 \x01(\rR\x06expect\x12\x14\n" +
 	"\x05empty\x18\x05 \x01(\bR\x05empty\x12\x13\n" +
-	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xa5\x05\n" +
+	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xc1\x05\n" +
 	"\bFindResp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4848,7 +4856,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x05votes\x18- \x01(\bR\x05votes\x12\x12\n" +
 	"\x04last\x18. \x01(\x04R\x04last\x12\x14\n" +
 	"\x05fresh\x18/ \x01(\bR\x05fresh\x12\x18\n" +
-	"\aremoved\x180 \x01(\bR\aremoved\x12\x1b\n" +
+	"\aremoved\x180 \x01(\bR\aremoved\x12\x1a\n" +
+	"\bstarting\x181 \x01(\bR\bstarting\x12\x1b\n" +
 	"\bstopping\x18\x8e\x02 \x01(\bR\bstopping\x12\x15\n" +
 	"\x05level\x18\xac\x02 \x01(\rR\x05level\x12\x13\n" +
 	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\x12\x16\n" +

@@ -175,7 +175,7 @@ func (d *Departure) serverAddrs() (addrs []string) {
 // learns of leaders.
 func (d *Departure) requestRemoval(ctx context.Context, addrs []string) (err error) {
 	if d.cfg.Cluster.IsLeader() {
-		if err := d.cfg.Cluster.TransferLeadership(ctx); err != nil {
+		if err := d.cfg.Cluster.HandOver(ctx); err != nil {
 			return err
 		}
 	}
