@@ -26,6 +26,8 @@ const (
 	farewellTimeout = 5 * time.Second
 	// votesTimeout bounds how long a shutdown waits for changes of the voters.
 	votesTimeout = 15 * time.Second
+	// uploadTimeout bounds how long a shutdown waits for the upload of the last writes.
+	uploadTimeout = 10 * time.Second
 	// handlerGrace is how long handlers may run after their contexts have ended.
 	handlerGrace = 2 * time.Second
 )
@@ -39,6 +41,9 @@ const (
 // other node can take them, if an operator cancels the drain, or if no session
 // leaves for half a minute. The remaining sessions are reassigned, as after a
 // crash, and nothing is lost.
+//
+// If the cluster stops with this node, Shutdown waits up to ten seconds until the continuous backup has the last writes.
+// If that fails, it logs a warning, and on the leader it also returns UNAVAILABLE.
 //
 // A session cannot move while one of its handlers runs. A handler should therefore call
 // Shutdown on a goroutine of its own.
@@ -57,9 +62,10 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	n.web.drain(ctx)
 	n.departure.RecordUnfinishedDrain(ctx, drainErr)
 	n.awaitVoteChanges(ctx)
+	uploadErr := n.uploadLastWrites(ctx)
 	if n.cluster.IsLeader() {
 		transfer, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewellTimeout)
-		if err := n.cluster.TransferLeadership(transfer); err != nil {
+		if err := n.cluster.TransferLeadership(transfer); err != nil && wire.CodeOf(err) != wire.Code_NO_TARGET {
 			n.cfg.Log.Warn("the leadership transfer failed", "err", err)
 		}
 		cancel()
@@ -72,7 +78,30 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	n.redis.Drain(ctx) // last: some clients know no other node
 	n.takeLastSnapshot(ctx)
 	err = cmp.Or(ctxerr.Wrap(ctx, err), ctx.Err())
-	return cmp.Or(err, n.Close())
+	return cmp.Or(err, uploadErr, n.Close())
+}
+
+// uploadLastWrites completes the continuous backup, unless the cell keeps a quorum that will do so. It stops serving
+// first, so that this node acknowledges no write after the upload.
+func (n *Node) uploadLastWrites(ctx context.Context) error {
+	if n.backupStatus().Target == "" || n.cluster.KeepsQuorum(ctx) {
+		return nil
+	}
+	if n.RedisAddr() != "" {
+		n.redis.Drain(ctx)
+		n.redis.Close()
+	}
+	n.worker.Close()
+	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
+	defer cancel()
+	err := n.untilStopped(ctx, n.archiver.Flush)
+	if err != nil {
+		n.cfg.Log.Warn("the node stops without a last upload", "err", err)
+	}
+	if !n.cluster.IsLeader() { // the upload may have succeeded, and the leader may have stopped before this node heard of it
+		return nil
+	}
+	return err
 }
 
 // takeLastSnapshot saves the next start the work of applying the log.
