@@ -33,6 +33,8 @@ type clusterChoice struct {
 	refusal error
 	con     *console // nil if the cluster is not to be named
 	named   sync.Once
+	// search completes the flags from this machine's nodes. A command that waits for a node's first start repeats it.
+	search func() error
 }
 
 type clusterChoiceKey struct{}
@@ -56,12 +58,15 @@ func chooseCluster(con *console, cmd *cobra.Command, configuredData string) erro
 		choice.con = con
 	}
 	cmd.SetContext(context.WithValue(cmd.Context(), clusterChoiceKey{}, choice))
-	err := useLocalNode(cmd.Context(), con, flags, configuredData)
-	if errors.As(err, new(severalClustersError)) {
-		choice.refusal = usageError{err, cmd.CommandPath()}
-		return nil
+	choice.search = func() error {
+		err := useLocalNode(cmd.Context(), con, flags, configuredData)
+		if errors.As(err, new(severalClustersError)) {
+			choice.refusal = usageError{err, cmd.CommandPath()}
+			return nil
+		}
+		return err
 	}
-	return err
+	return choice.search()
 }
 
 // useLocalNode sets --pki and --addr from this machine's nodes, unless --pki is set or its default exists. It returns a

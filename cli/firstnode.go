@@ -40,7 +40,7 @@ func obtainCertificate(ctx context.Context, con *console, s startFlags, log *slo
 	return enrolNode(ctx, con, s, log)
 }
 
-// joinCommandJSON is the output of "start --init" while the cluster lacks nodes.
+// joinCommandJSON is the output of the first "start --init", if the cluster lacks nodes.
 type joinCommandJSON struct {
 	createdTokenJSON
 	JoinCommand string `json:"join_command"`
@@ -51,10 +51,14 @@ type joinCommandJSON struct {
 func printJoinCommand(ctx context.Context, con *console, s startFlags, node *server.Node) {
 	cluster := clusterFlags{addrs: []string{node.MgmtAddr()}, pki: s.pki, timeout: defaultTimeout}
 	err := cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
+		limits, err := a.Limits(ctx)
+		if err != nil {
+			return err
+		}
 		st, err := a.Status(ctx)
 		// A restored cluster still lists the nodes of its predecessor.
 		st.Nodes = slices.DeleteFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.State == "fenced" && !n.Voter })
-		missing := min(cmp.Or(int(s.tuning.TargetVoters), defaultVoters)-len(st.Nodes), admin.JoinTokenNodesMax)
+		missing := min(cmp.Or(int(limits.Tuning.TargetVoters), defaultVoters)-len(st.Nodes), admin.JoinTokenNodesMax)
 		if err != nil || missing <= 0 {
 			return err
 		}

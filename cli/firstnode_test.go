@@ -187,3 +187,40 @@ func TestVoterNames(t *testing.T) {
 		}
 	}
 }
+
+// TestFirstStart: status waits for a node that has no certificates yet, and only the first start prints a join token.
+func TestFirstStart(t *testing.T) {
+	m := newMachine(t)
+	m.expect(t, exitFailed, "status --wait-healthy 1ms", "no node has started")
+	waited := make(chan result, 1)
+	go func() { waited <- runBaton(m, "", "status", "--wait-healthy", "60s", "--nodes", "1") }()
+	flags := []string{"--init", "--name", "n1", "--profile", "local"}
+	out, stop := m.start(t, flags...)
+	nextField(t, out, "mgmt_addr")
+	nextField(t, out, "join_command")
+	if r := <-waited; r.code != exitOK {
+		t.Fatalf("status during the first start: %+v", r)
+	}
+	stop()
+
+	out, stop = m.start(t, flags...)
+	nextField(t, out, "mgmt_addr")
+	m.expect(t, exitOK, "status --wait-healthy 60s --nodes 1")
+	m.expect(t, exitOK, "settings set target-voters=1")
+	m.expect(t, exitOK, "status --wait-healthy 60s")
+	stop()
+	if out.More() {
+		t.Errorf("a restart has printed %s", nextField(t, out, "join_command"))
+	}
+}
+
+func TestStopUploadsTheLastWrites(t *testing.T) {
+	dir := t.TempDir()
+	m, stop := startForCommands(t, newMachine(t), "--init", "--name=n1", "--profile=local", "--set=backup-interval=1m,backup-to="+dir)
+	delete(m, "BATON_BACKUP_KEY_FILE")
+	m.await(t, "status", "the oldest moment")
+	m.expect(t, exitOK, "session open --id cart")
+	m.expect(t, exitOK, "session put cart name Lovelace")
+	stop()
+	m.expect(t, exitOK, "export --session cart --from "+dir, "Lovelace")
+}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -454,8 +453,10 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		return classifyStartError(toUsageError(err, "baton start"))
 	}
 	go p.reloadOnHangup(ctx, node, hangups)
+	_, err = readLocalNode(s.data)
+	isFirstStart := errors.Is(err, fs.ErrNotExist) // starts that have failed do not count
 	recordLocalNode(&p.console, s, node, log)
-	return p.serveNode(ctx, s, node)
+	return p.serveNode(ctx, s, node, isFirstStart)
 }
 
 // reloadOnHangup reloads the node's certificates and keys after each SIGHUP, until the node stops.
@@ -504,7 +505,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 		Log:           log,
 	}
 	if s.init {
-		config.Expect, config.ExpectedNodes = 1, cmp.Or(int(s.tuning.TargetVoters), defaultVoters)
+		config.Expect, config.ExpectedNodes = 1, defaultVoters
 	}
 	if config.Audit, err = newAuditLog(&p.console, s.auditLog, log); err != nil {
 		return config, err
@@ -532,14 +533,14 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 
 // serveNode announces an open node and waits until it stops by itself. If ctx ends first, it shuts
 // the node down.
-func (p *program) serveNode(ctx context.Context, s startFlags, node *server.Node) error {
+func (p *program) serveNode(ctx context.Context, s startFlags, node *server.Node, isFirstStart bool) error {
 	p.console.print(startedJSON{node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr()}, func(w io.Writer) {
 		fmt.Fprintf(w, "node %s (%s) serves clients on %s, management on %s\n", node.Name(), node.ID(), node.UserAddr(), node.MgmtAddr())
 	})
 	if p.started != nil {
 		p.started(node)
 	}
-	if s.init {
+	if s.init && isFirstStart {
 		printJoinCommand(ctx, &p.console, s, node)
 	}
 	select {

@@ -123,6 +123,12 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration, node
 			)
 		case err == nil:
 			last = fmt.Errorf("not healthy within %s: %s", limit, st.WhyUnhealthy(expected))
+		case baton.CodeOf(err).String() == "not_initialised": // a node creates its certificates at its first start
+			last = fmt.Errorf("no node has started on this machine within %s, and %s has no certificates: "+
+				"see the node's log, or give --addr and --pki", limit, r.pki)
+			if err := clusterChoiceOf(ctx).search(); err != nil {
+				return st, err
+			}
 		case !isTransient(err) && baton.CodeOf(err).String() != "unknown_cell" && wait.Err() == nil: // a cell may be forming
 			return st, err
 		case last == nil || wait.Err() == nil: // otherwise err only reports the end of the wait

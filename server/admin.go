@@ -96,7 +96,10 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l := operator.LocalStatus{Faults: n.Faults(), LeaseUS: left.Microseconds(), ClockUS: n.members.ClockAhead().Microseconds()}
 	l.SetAside, l.Storage = datadir.SetAsideDirs(n.cfg.Data), n.storage()
 	l.CertEnd, _ = n.identity.NotAfter()
-	l.CallRate, l.Expected = n.history.CallsPerSecond(), n.cfg.ExpectedNodes
+	l.CallRate = n.history.CallsPerSecond()
+	if n.cfg.ExpectedNodes > 0 {
+		l.Expected = n.tuning().TargetVoters(n.cfg.ExpectedNodes)
+	}
 	l.FailedUpgrades = n.worker.FailedUpgrades()
 	l.Links = n.localLinks()
 	l.Bottlenecks = n.worker.Overloaded()

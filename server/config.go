@@ -136,7 +136,7 @@ type Config struct {
 	// zones, and a session's successor is in another zone than its owner.
 	Zone string
 	// ExpectedNodes is how many nodes this node's cell should have at least. It is only reported,
-	// in admin.Status.NodesMissing.
+	// in admin.Status.NodesMissing. Unless it is 0, the setting target-voters overrides it.
 	ExpectedNodes int
 	// Capacity is the node's relative weight when sessions are placed; 0 counts as 1.
 	Capacity uint64
