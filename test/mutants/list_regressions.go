@@ -1,6 +1,6 @@
 package mutants
 
-// regressions bring back faults that Baton has had. test/README.md lists them.
+// regressions bring back faults that Baton has had.
 var regressions = []Mutant{
 	{
 		Name:      "late-write-overwrites",

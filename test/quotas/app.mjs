@@ -37,9 +37,7 @@ const room = defineSession({
       for (let i = 0; i < 2; i++) tx.send(room, `room:${randomBytes(8).toString('hex')}`, { open: true }).forward(bytes)
     },
   },
-  queries: {
-    counts: ({ state: { notes, alarms, tasks, error } }) => ({ notes, alarms, tasks, error }),
-  },
+  queries: { counts: ({ state: { notes, alarms, tasks, error } }) => ({ notes, alarms, tasks, error }) },
   alarms: {
     ring(tx) {
       tx.state.alarms++

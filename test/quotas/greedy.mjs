@@ -13,7 +13,14 @@ const headStartMs = 35_000
 const largeBytes = 500_000
 
 /** These codes mean that an attack is written wrongly, and has not met a limit. */
-const mistakes = ['bad_request', 'bad_payload', 'handler_error', 'unknown_method', 'not_authorised', 'permission_denied']
+const mistakes = [
+  'bad_request',
+  'bad_payload',
+  'handler_error',
+  'unknown_method',
+  'not_authorised',
+  'permission_denied',
+]
 
 /** One account in one attack. */
 class Account {
@@ -107,7 +114,9 @@ async function withstand(site, attacks) {
   await openRoom(site.openPage('host'), 'lobby').call('append', 100)
   const tallies = Object.fromEntries(attacks.map(attack => [attack.name, {}]))
   const running = attacks.map(attack =>
-    forEach(accountCount, accountCount, i => attack(new Account(site.openPage(`eve${i}`), attack.name, tallies[attack.name]))),
+    forEach(accountCount, accountCount, i =>
+      attack(new Account(site.openPage(`eve${i}`), attack.name, tallies[attack.name])),
+    ),
   )
   await Promise.race([Promise.all(running), sleep(headStartMs)])
   console.log(tallies)
