@@ -3,6 +3,7 @@ package admin
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -81,7 +82,7 @@ func (st *Status) Advice() (out []string) {
 		for _, dir := range n.SetAside {
 			out = append(out, setAsideAdvice(n.Name, dir))
 		}
-		out = append(out, n.Storage.advice(n.Name)...)
+		out = slices.Concat(out, n.Storage.advice(n.Name), n.settingsAdvice())
 		if n.ClockAheadUS != 0 {
 			out = append(
 				out,
@@ -140,4 +141,14 @@ func setAsideAdvice(node, dir string) string {
 		)
 	}
 	return fmt.Sprintf("%s had damaged files, and has replaced them: check its disk, then delete %s", node, dir)
+}
+
+func (n NodeStatus) settingsAdvice() (out []string) {
+	if names := strings.Join(n.DifferingSettings, ", "); names != "" {
+		out = append(out, n.Name+" follows the cluster, not its own --set, for "+names+": correct that flag, or use baton settings set")
+	}
+	if n.IgnoresAuth {
+		out = append(out, n.Name+" ignores the setting auth, because its program has its own Authorize")
+	}
+	return out
 }

@@ -23,6 +23,10 @@ type Limits struct {
 	// responded, which that node follows where the cluster has set none.
 	Tuning    Tuning `json:"tuning"`
 	OwnTuning Tuning `json:"own_tuning"`
+	// Access has the rules that were set. A fingerprint stands for public keys, and for the query of a URL.
+	Access AccessRules `json:"access"`
+	// Lagging names the cells that have not confirmed a change. They catch up by themselves.
+	Lagging []string `json:"lagging,omitempty"`
 }
 
 // Quota bounds the resources of one user. 0 means no bound.
@@ -54,6 +58,8 @@ type LimitsChange struct {
 	AddressBytes *uint64 `json:"address_bytes,omitempty"`
 	// Keys sets the limit of one prefix; nil: unchanged.
 	Keys *KeyQuota `json:"keys,omitempty"`
+	// Access changes the rules that it names, in one step.
+	Access AccessRules `json:"access,omitempty"`
 	// Tuning changes the fields that are set in it.
 	Tuning Tuning `json:"tuning,omitzero"`
 	By     string `json:"by,omitempty"`

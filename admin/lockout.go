@@ -11,9 +11,11 @@ type LockOutRequest struct {
 	// If several machines have had a name, it does not stand for the one that has it now, which must respond.
 	Names []string `json:"names"`
 	// Keep has the machines, operators, API tokens, backup targets and backup keys that stay although the locked-out keys may
-	// have made them.
-	Keep   []string `json:"keep,omitempty"`
-	DryRun bool     `json:"dry_run,omitempty"`
+	// have made them. It also has such access rules, whose names include their values.
+	Keep []string `json:"keep,omitempty"`
+	// Set has new access rules, which take effect together with the lock-out.
+	Set    AccessRules `json:"set,omitempty"`
+	DryRun bool        `json:"dry_run,omitempty"`
 }
 
 // The values of LockOutItem.Kind.
@@ -26,6 +28,8 @@ const (
 	// target, or of the last key.
 	KindBackupTarget = "backup-target"
 	KindBackupKey    = "backup-key"
+	// KindSetting is one of the [AccessRules]. Its Name is NAME=VALUE.
+	KindSetting = "setting"
 )
 
 // The values of LockOutItem.Action.
@@ -34,16 +38,17 @@ const (
 	ActionRevoke  = "revoke"
 	ActionKeep    = "keep"
 	// ActionDecide marks a node that the locked-out keys may have added. The request must have it in Names or in Keep.
+	// It also marks a setting that they may have made, which the request must have in Set or in Keep.
 	ActionDecide = "decide"
 )
 
-// LockOutItem says what a lock-out does to a credential, a token, or a part of the backup policy.
+// LockOutItem says what a lock-out does to a credential, a token, a setting, or a part of the backup policy.
 type LockOutItem struct {
 	Action string    `json:"action"`
 	Kind   string    `json:"kind"`
 	Name   string    `json:"name"`
 	ID     string    `json:"id"`
-	At     time.Time `json:"at,omitzero"` // when it was made; zero for a part of the backup policy
+	At     time.Time `json:"at,omitzero"` // when it was made; zero for a setting or a part of the backup policy
 	Why    string    `json:"why,omitempty"`
 }
 
@@ -68,7 +73,7 @@ type LockOutResult struct {
 // target or a key of the [BackupPolicy], the backups pause; see [BackupPause].
 //
 // It may be repeated, and then only reports the nodes that are pending. It fails with BAD_REQUEST if a name is unknown,
-// a node needs a decision, the caller would lose access, or the nodes do not manage their own certificates; and with
+// a node or a setting needs a decision, the caller would lose access, or the nodes do not manage their own certificates; and with
 // QUORUM_AT_RISK if a cell would lose its majority. Nothing has changed then.
 func (a *Client) LockOut(ctx context.Context, req LockOutRequest) (LockOutResult, error) {
 	return call(ctx, a, MethodLockOut, req)

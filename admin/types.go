@@ -150,6 +150,11 @@ type NodeStatus struct {
 	Apps int `json:"apps,omitempty"`
 	// AppPrefixes lists the prefixes of the session ids that these apps serve, such as "cart:".
 	AppPrefixes []string `json:"app_prefixes,omitempty"`
+	// DifferingSettings names the settings for which the node was started with another value than the cluster has. The
+	// node follows the cluster.
+	DifferingSettings []string `json:"differing_settings,omitempty"`
+	// IgnoresAuth is set if the cluster has keys for logins, and the node's program has its own hook instead.
+	IgnoresAuth bool `json:"ignores_auth,omitempty"`
 	// CertificateEnd is when the node's certificate expires, zero if the node is unreachable.
 	CertificateEnd time.Time `json:"certificate_end,omitzero"`
 	// ClockAheadUS is how far the node's wall clock is ahead of the clocks of most nodes, negative

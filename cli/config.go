@@ -24,6 +24,7 @@ var commandLineOnly = map[string]bool{
 	"baton pki issue name": true, "baton pki renew name": true, "baton token create name": true,
 	"baton token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
 	"baton token list kind": true, "baton token revoke kind": true,
+	"baton lock-out set":        true,
 	"baton leave dead":          true,
 	"baton clients connections": true, "baton clients node": true,
 	"baton clients disconnect all": true, "baton clients disconnect client": true,

@@ -70,7 +70,7 @@ func TestLogWithoutReader(t *testing.T) {
 func TestNodeLogsInJSON(t *testing.T) {
 	t.Parallel()
 	cmd := soleNode(t)
-	cmd.Env = append(cmd.Env, "BATON_PROFLIE=wan", "BATON_SERVICE_HOST=10.0.0.1", "BATON_AUTH_ISSUER=")
+	cmd.Env = append(cmd.Env, "BATON_PROFLIE=wan", "BATON_SERVICE_HOST=10.0.0.1")
 	var log bytes.Buffer
 	cmd.Stderr = &log
 	out, err := cmd.StdoutPipe()
@@ -105,9 +105,6 @@ func TestNodeLogsInJSON(t *testing.T) {
 	}
 	if !slices.Equal(misspelled, []string{"BATON_PROFLIE"}) {
 		t.Errorf("variables that are no settings: %q", misspelled)
-	}
-	if !strings.Contains(log.String(), "--auth-issuer is empty") {
-		t.Errorf("no warning about an empty flag: %s", &log)
 	}
 	if !messages["registered"] || !messages["draining; a second signal stops at once"] {
 		t.Errorf("the log lacks the node's life: %s", &log)

@@ -142,7 +142,7 @@ func runDev(
 	redisAddr string,
 	user devApp,
 ) error {
-	f.AddFlags("--auth", authDevNames)
+	f.AddFlags("--" + devNamesFlag)
 	f.SetWebPage(user.page)
 	agent := devAgent{con: *con, addr: redisAddr}
 	if err := agent.listen(f); err != nil {

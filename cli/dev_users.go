@@ -10,20 +10,20 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// authDevNames is the value of --auth with which "dev" starts its nodes. No help text offers it.
-const authDevNames = "dev-unchecked-names"
+// devNamesFlag is the flag with which "dev" starts its nodes. No help text offers it.
+const devNamesFlag = "dev-unchecked-names"
 
 const devNameBytesMax = 256
 
 // checkDevNames returns an error unless only this machine can reach the node, as far as its flags tell.
 func (s *startFlags) checkDevNames() error {
 	addr, _ := netip.ParseAddrPort(s.userAddr)
-	if addr.Addr().IsLoopback() && s.profile == "local" && len(s.trustedProxies) == 0 &&
+	if addr.Addr().IsLoopback() && s.profile == "local" && s.access["trusted-proxies"] == "" &&
 		s.advertiseHost+s.advertiseUser+s.webURL+s.webCert == "" {
 		return nil
 	}
 	return errors.New(
-		"--auth " + authDevNames + " lets anyone be any user, and is only for the nodes of `baton dev`: use JSON Web Tokens or open tokens",
+		"--" + devNamesFlag + " lets anyone be any user, and is only for the nodes of `baton dev`: use JSON Web Tokens or open tokens",
 	)
 }
 

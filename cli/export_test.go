@@ -52,7 +52,7 @@ func shopMux() *handlers.Mux {
 	return mux
 }
 
-func shopFlags(t *testing.T) []string { return append(localBackupFlags(t), "--auth", "anyone") }
+func shopFlags(t *testing.T) []string { return append(localBackupFlags(t), "--set", "auth=anyone") }
 
 // localBackupFlags returns the flags of a cell's only node, which writes its backup to ./backups.
 func localBackupFlags(t *testing.T) []string {

@@ -57,8 +57,6 @@ func TestJoinTokenCommands(t *testing.T) {
 			strings.Join(f.MgmtAddrs(), ","),
 			"--profile",
 			"local",
-			"--auth",
-			authAnyone,
 		}
 	}
 	serves := func(s admin.NodeStatus) bool { return s.Reachable && s.State == "active" }

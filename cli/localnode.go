@@ -103,7 +103,7 @@ func defaultName(data string) string {
 func recordLocalNode(con *console, s startFlags, node *server.Node, log *slog.Logger) {
 	data, dataErr := filepath.Abs(s.data)
 	pki, pkiErr := filepath.Abs(s.pki)
-	n := localNode{Name: s.name, Data: data, PKI: pki, Addrs: append([]string{node.MgmtAddr()}, s.join...), IsDev: s.auth == authDevNames}
+	n := localNode{Name: s.name, Data: data, PKI: pki, Addrs: append([]string{node.MgmtAddr()}, s.join...), IsDev: s.devNames}
 	err := cmp.Or(dataErr, pkiErr)
 	if err == nil {
 		err = n.record(con)

@@ -28,6 +28,7 @@ const keyShownMax = 64
 
 func newLockOutCmd(con *console) *cobra.Command {
 	var req admin.LockOutRequest
+	var settings []string
 	cmd := bindAdminCall(con, &cobra.Command{
 		Use:   "lock-out NODE…",
 		Short: "End all access of a lost or stolen machine",
@@ -38,13 +39,22 @@ func newLockOutCmd(con *console) *cobra.Command {
 		Example: "  baton lock-out n3 --dry-run\n  baton lock-out n3 --keep shop",
 		Args:    cobra.MinimumNArgs(1),
 	}, func(ctx context.Context, a *admin.Client, args []string) (admin.LockOutResult, error) {
-		req.Names = args
+		req.Names, req.Set = args, admin.AccessRules{}
+		for _, arg := range splitSettings(settings) {
+			name, value := cutSetting(arg)
+			req.Set[name] = value
+		}
+		var err error
+		if req.Set, err = loadAccess(req.Set); err != nil {
+			return admin.LockOutResult{}, usageError{fmt.Errorf("--set: %w", err), "baton lock-out"}
+		}
 		return a.LockOut(ctx, req)
 	}, func(con *console, r admin.LockOutResult) {
 		con.print(r, func(w io.Writer) { printLockOut(w, req, r) })
 	})
 	cmd.Flags().
-		StringSliceVar(&req.Keep, "keep", nil, "names or ids of machines, operators, API tokens, backup targets and backup keys that you know to be yours")
+		StringSliceVar(&req.Keep, "keep", nil, "names or ids of machines, operators, API tokens, settings, backup targets and backup keys that you know to be yours")
+	cmd.Flags().StringArrayVar(&settings, "set", nil, "change a setting for the access of clients in the same step, as `NAME=VALUE`")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "list what would be revoked and kept, and change nothing")
 	return cmd
 }
@@ -76,7 +86,7 @@ func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) 
 		fmt.Fprintf(w, "Locked out: %s.\n", names)
 	}
 	if slices.ContainsFunc(r.Items, func(item admin.LockOutItem) bool { return item.Action == admin.ActionDecide }) {
-		fmt.Fprintln(w, `Give --keep each machine with "decide" that is yours, and name the others to lock them out too.`)
+		fmt.Fprintln(w, `Give --keep each line with "decide" that is yours. Name the other machines too, and --set the other settings.`)
 	}
 	if req.DryRun && slices.ContainsFunc(r.Items, func(item admin.LockOutItem) bool { return item.Action == admin.ActionRevoke }) {
 		fmt.Fprintln(w, "Add --keep for each line that is yours, and repeat the dry run. Keeping something also keeps what it has made.")

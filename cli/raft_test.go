@@ -30,7 +30,7 @@ func further(t *testing.T, f *localcluster.Cluster, name string, flags ...string
 	}
 	n.Args = append([]string{
 		"start", "--name", name, "--data", filepath.Join(f.Dir, name), "--user-addr", n.User, "--mgmt-addr", n.Mgmt,
-		"--pki", f.PKI, "--join", strings.Join(f.MgmtAddrs(), ","), "--profile", "local", "--auth", authAnyone,
+		"--pki", f.PKI, "--join", strings.Join(f.MgmtAddrs(), ","), "--profile", "local",
 	}, flags...)
 	if err := f.StartNode(n); err != nil {
 		t.Fatal(err)

@@ -1,17 +1,21 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/rules"
 )
 
 // clusterSettings are all settings of a cluster, as "settings" prints them.
@@ -23,7 +27,7 @@ type clusterSettings struct {
 func newSettingsCmd(con *console) *cobra.Command {
 	cmd := bindAdminCall(con, &cobra.Command{
 		Use:   "settings",
-		Short: "Show and change the settings of the whole cluster: limits, behaviour and backups",
+		Short: "Show and change the settings of the whole cluster: access, limits, behaviour and backups",
 		Long: "Prints the settings, which hold for all nodes and cells. A value that is marked \"not set\" is that of the node\n" +
 			"that has responded. It is the default, unless that node's program sets another.",
 		Example: "  baton settings\n  baton settings set disk-budget=80GiB",
@@ -45,6 +49,7 @@ func fetchSettings(ctx context.Context, a *admin.Client) (s clusterSettings, err
 
 func printSettings(con *console, s clusterSettings) {
 	con.print(s, func(w io.Writer) {
+		printAccess(w, s.Access)
 		printLimits(w, s.Limits)
 		printTuning(w, s.Tuning, s.OwnTuning)
 		printBackupPolicy(w, s.Backup)
@@ -62,25 +67,27 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set NAME=VALUE...",
 		Short: "Change settings while the cluster runs",
-		Long:  "What you leave out stays as it is.\n\n" + limitsHelp + "\n" + tuningHelp + "\n" + backupPolicyHelp,
+		Long:  "What you leave out stays as it is.\n\n" + accessHelp + "\n" + limitsHelp + "\n" + tuningHelp + "\n" + backupPolicyHelp,
 		Example: "  baton settings set disk-budget=80GiB identity-sessions=20\n" +
 			"  baton settings set '~shop:*=1GiB'\n" +
 			"  baton settings set backup-to=s3://backups/shop backup-encrypt-to=age1…",
 		Args: cobra.MinimumNArgs(1),
 	}
+	force := cmd.Flags().Bool("force", false, "also make a change that stops writes or deletes backups at once")
 	r.addFlags(cmd)
 	r.setDefaultTimeout(time.Minute) // the leader tests a new backup target
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		if _, err := parseSettings(args, admin.Limits{}); err != nil {
+		access, err := parseAccess(args)
+		if err != nil {
 			return usageError{err, "baton settings set"}
 		}
 		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			s, err := changeSettings(ctx, a, args)
+			s, err := changeSettings(ctx, a, args, access, *force)
 			if err != nil {
 				return err
 			}
 			printSettings(con, s)
-			if lagging := strings.Join(s.Backup.Lagging, ", "); lagging != "" {
+			if lagging := cmp.Or(strings.Join(s.Backup.Lagging, ", "), strings.Join(s.Lagging, ", ")); lagging != "" {
 				fmt.Fprintf(con.Stderr, "warning: %s did not respond, and will follow the former settings until it does\n", lagging)
 			}
 			return nil
@@ -90,17 +97,21 @@ func newSettingsSetCmd(con *console) *cobra.Command {
 }
 
 // changeSettings applies arguments of the form NAME=VALUE, and returns all settings. The backup policy has a request of
-// its own, which comes last.
-func changeSettings(ctx context.Context, a *admin.Client, args []string) (clusterSettings, error) {
+// its own, which comes last. access has their access rules, because a key file may be a pipe, which can be read only once.
+func changeSettings(ctx context.Context, a *admin.Client, args []string, access admin.AccessRules, force bool) (clusterSettings, error) {
 	s, err := fetchSettings(ctx, a)
 	if err != nil {
 		return s, err
 	}
 	change, err := parseSettings(args, s.Limits)
+	if err == nil && !force {
+		err = checkHarmless(ctx, a, change, s)
+	}
 	if err != nil {
 		return s, err
 	}
-	changesLimits := change.limits != admin.LimitsChange{}
+	change.limits.Access = access
+	changesLimits := !reflect.ValueOf(change.limits).IsZero()
 	if changesLimits {
 		if s.Limits, err = a.SetLimits(ctx, change.limits); err != nil {
 			return s, err
@@ -128,12 +139,16 @@ var settingName = regexp.MustCompile(`^([a-z-]+|~.*)$`)
 
 // parseSettings parses arguments of the form NAME=VALUE. The quotas that they do not name keep their values from now.
 func parseSettings(args []string, now admin.Limits) (c settingsChange, err error) {
+	access := admin.AccessRules{}
 	for _, arg := range args {
 		name, value := cutSetting(arg)
 		if value == "" || !settingName.MatchString(name) { // an unset variable in a script must not turn anything off
 			return c, errors.New("each setting must be NAME=VALUE, such as backup-retain=30d; the value none removes a quota or a target")
 		}
-		if strings.HasPrefix(name, backupPrefix) {
+		if slices.Contains(rules.Names, name) {
+			access[name] = value
+			c.limits.Access = access
+		} else if strings.HasPrefix(name, backupPrefix) {
 			err = addPolicyChange(&c.backup, name, value)
 		} else if err = addTuningChange(&c.limits.Tuning, name, value); errors.Is(err, errUnknownSetting) {
 			err = addLimitChange(&c.limits, name, value, &now)
@@ -143,6 +158,15 @@ func parseSettings(args []string, now admin.Limits) (c settingsChange, err error
 		}
 	}
 	return c, nil
+}
+
+// parseAccess checks arguments of the form NAME=VALUE, and returns the access rules among them.
+func parseAccess(args []string) (admin.AccessRules, error) {
+	c, err := parseSettings(args, admin.Limits{})
+	if err != nil {
+		return nil, err
+	}
+	return loadAccess(c.limits.Access)
 }
 
 // cutSetting splits NAME=VALUE. A value may contain "=", and so may a name that is a pattern of Redis keys.

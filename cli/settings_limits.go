@@ -14,7 +14,7 @@ import (
 )
 
 const limitsHelp = `Limits:
-  disk-budget          the total size of all sessions, their items and the Redis keys, in bytes or with a unit (MB, GiB)
+  disk-budget          the total size of all sessions, their items and the Redis keys, with a unit (MB, GiB)
   redis-budget         the size of the Redis keys, which every node holds in memory. Above a budget,
                        data may only shrink
   session-items        the bytes in the lists and maps of each session
@@ -130,27 +130,29 @@ func parseKeyQuota(pattern, value string) (*admin.KeyQuota, error) {
 
 // units maps the lower-case name of a size unit to its number of bytes.
 var units = map[string]float64{
-	"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
+	"b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
 }
 
-// parseSize parses a positive number of bytes with an optional unit, such as "8GiB".
+// parseSize parses a positive number of bytes with a unit, such as "8GiB".
 func parseSize(text string) (uint64, error) {
 	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ ")
-	if n, err := strconv.ParseUint(text, 10, 64); err == nil && n > 0 {
-		return n, nil
-	}
 	n, err := strconv.ParseFloat(digits, 64)
 	unit, known := units[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
 	if bytes := n * unit; err == nil && known && bytes >= 1 && bytes < math.MaxInt64 {
 		return uint64(bytes), nil
 	}
-	return 0, fmt.Errorf("invalid size %q: for example 8GiB, or a number of bytes", text)
+	return 0, fmt.Errorf("invalid size %q: want a number and a unit, such as 8GiB, 500MB or 100B", text)
 }
 
-// sizeFlag is a flag value in bytes, with an optional unit. 0 selects the default.
+// sizeFlag is a flag value in bytes, with a unit. 0 selects the default.
 type sizeFlag uint64
 
-func (f *sizeFlag) String() string { return strconv.FormatUint(uint64(*f), 10) }
+func (f *sizeFlag) String() string {
+	if *f == 0 {
+		return "0"
+	}
+	return strconv.FormatUint(uint64(*f), 10) + "B"
+}
 
 func (f *sizeFlag) Type() string { return "size" }
 

@@ -27,6 +27,12 @@ func TestSettings(t *testing.T) {
 	m.expect(t, exitRefused, "settings set identity-sessions=9 sleep-after=1ms", "from 1s to 24h")
 	m.expect(t, exitOK, "settings", "spread             off\n", "identity-sessions  5\n", "sleep-after        2m0s\n")
 	m.expect(t, exitRefused, "settings set spread=on backup-interval=1h", "from 1s to 1m", "outside the backup policy were changed")
+
+	m.expect(t, exitOK, "settings set auth-audience=shop", "auth-audience      shop\n", "tokens (not set)")
+	m.expect(t, exitUsage, "settings set disk-budget=100", "a unit")
+	m.expect(t, exitUsage, "settings set disk-budget=100B", "stops writes", "--force")
+	m.expect(t, exitOK, "settings set --force session-items=100B sleep-after=3m")
+	m.expect(t, exitOK, "status", "not its own --set, for sleep-after:")
 }
 
 func TestFirstValues(t *testing.T) {
@@ -34,7 +40,6 @@ func TestFirstValues(t *testing.T) {
 		var s startFlags
 		f := &pflag.FlagSet{}
 		s.addClusterFlags(f)
-		s.addAccessFlags(f)
 		rig.Must(t, f.Parse(strings.Fields(flags)))
 		if err := s.applyFirstValues(); err != nil {
 			return server.Config{}, err
@@ -50,11 +55,15 @@ func TestFirstValues(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 
+	c, err = configOf("--set auth=/deleted.pem,web-origins=https://a.test,https://b.test")
+	if err != nil || len(c.Access) != 1 || c.Access["web-origins"] != "https://a.test,https://b.test" {
+		t.Errorf("a node that joins without its key file: %v, %v", c.Access, err)
+	}
 	if !c.TuneGC {
 		t.Error("`baton start` does not tune the garbage collector")
 	}
 
-	for _, wrong := range []string{"spread", "spread=", "spread=maybe", "patience=1", "erase-within=1h", "AGE-SECRET-KEY-1=x"} {
+	for _, wrong := range []string{"spread", "spread=", "spread=maybe", "patience=1", "erase-within=1h", "AGE-SECRET-KEY-1=x", "auth-audience=", "auth=SECRET --init"} {
 		if _, err := configOf("--set " + wrong); err == nil || strings.Contains(err.Error(), "SECRET") {
 			t.Errorf("--set %s: %v", wrong, err)
 		}
@@ -63,11 +72,29 @@ func TestFirstValues(t *testing.T) {
 
 func TestParseSize(t *testing.T) {
 	for text, want := range map[string]uint64{
-		"200000": 200_000, "8GiB": 8 << 30, "8 GiB": 8 << 30, "1.5kb": 1500, "18446744073709551615": 1<<64 - 1,
-		"": 0, "0": 0, "-1": 0, "GiB": 0, "8 parsecs": 0, "1e400": 0, "NaN": 0, "9999999999TiB": 0,
+		"200000B": 200_000, "8GiB": 8 << 30, "8 GiB": 8 << 30, "1.5kb": 1500,
+		"": 0, "0": 0, "100": 0, "-1": 0, "GiB": 0, "8 parsecs": 0, "1e400": 0, "NaN": 0, "9999999999TiB": 0,
 	} {
 		if got, err := parseSize(text); got != want || (err == nil) != (want > 0) {
 			t.Errorf("%q: %d, %v; want %d", text, got, err, want)
+		}
+	}
+}
+
+func TestHarmfulChanges(t *testing.T) {
+	var now clusterSettings
+	now.DiskBudget.Used, now.DiskBudget.Limit = 5<<30, 10<<30
+	now.Keys = []admin.KeyQuota{{Prefix: "shop:", Used: 2 << 20, Limit: 1 << 30}}
+	now.Backup = admin.BackupPolicy{Target: "/backups", RetainUS: (7 * 24 * time.Hour).Microseconds()}
+	for arg, isHarmful := range map[string]bool{
+		"disk-budget=5GiB": true, "disk-budget=6GiB": false, "~shop:*=1MiB": true, "~shop:*=none": false,
+		"identity-bytes=100B": true, "identity-bytes=1MiB": false,
+		"backup-retain=3m": true, "backup-retain=90d": false, "backup-retain=forever": false,
+	} {
+		change, err := parseSettings([]string{arg}, now.Limits)
+		rig.Must(t, err)
+		if err := findHarm(change, now); (err != nil) != isHarmful {
+			t.Errorf("%s: %v", arg, err)
 		}
 	}
 }

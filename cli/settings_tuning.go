@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"strconv"
 	"time"
 
@@ -125,7 +124,7 @@ func parseUserRate(text string) (int64, error) {
 		return -1, nil
 	}
 	n, err := parseSize(text)
-	return int64(min(n, math.MaxInt64)), err
+	return int64(n), err
 }
 
 func parseSwitch(text string) (*bool, error) {

@@ -22,7 +22,6 @@ import (
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/cliext"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/auth"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
@@ -44,13 +43,12 @@ type startFlags struct {
 	webCert, webKey, webPage, webURL            string
 	trace                                       traceFlags
 	backup                                      backupFlags
-	webOrigins, trustedProxies                  []string
 	redis                                       redisFlags
-	auth, authIssuer, authAudience              string
-	authUserClaim                               string
-	firstValues                                 []string     // of --set
-	tuning                                      admin.Tuning // from firstValues
-	warnings                                    []string     // about the flags, for the node's log
+	devNames                                    bool
+	firstValues                                 []string          // of --set
+	tuning                                      admin.Tuning      // from firstValues
+	access                                      admin.AccessRules // from firstValues
+	warnings                                    []string          // about the flags, for the node's log
 }
 
 const (
@@ -76,15 +74,16 @@ func (p *program) newStartCmd() *cobra.Command {
 		{"Node", s.addNodeFlags},
 		{"Cluster", s.addClusterFlags},
 		{"Addresses", s.addAddressFlags},
-		{"Access of clients", s.addAccessFlags},
 		{"Application", func(f *pflag.FlagSet) { s.addApplicationFlags(f, p.mux != nil) }},
 		{"Browsers and HTTP", s.addWebFlags},
 		{"Redis", s.redis.addFlags},
 		{"Traces", s.trace.register},
 		{"Tuning", s.addTuningFlags},
 	})
+	cmd.Flags().BoolVar(&s.devNames, devNamesFlag, false, "take credentials for the names of users")
+	cmd.Flag(devNamesFlag).Hidden = true
 	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error {
-		s.warnings = accessWarnings(cmd.Flags())
+		s.applyDefaults(&p.console)
 		if err := s.applyFirstValues(); err != nil {
 			return usageError{fmt.Errorf("--set: %w", err), "baton start"}
 		}
@@ -163,28 +162,6 @@ func (s *startFlags) addAddressFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.advertiseMgmt, "advertise-mgmt-addr", "", "whole management address, for a node behind a forwarder")
 }
 
-func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
-	f.StringVar(
-		&s.auth,
-		"auth",
-		authTokens,
-		"which clients are admitted: tokens (those with a token of baton token create --role open), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL",
-	)
-	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
-	f.StringVar(
-		&s.authAudience,
-		"auth-audience",
-		"",
-		"required aud claim of a JSON Web Token; set it if other applications use the same issuer",
-	)
-	f.StringVar(
-		&s.authUserClaim,
-		"auth-user-claim",
-		"",
-		"the claim of a JSON Web Token that names the user (default sub); a change voids revocations",
-	)
-}
-
 func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
 	if hasOwn {
 		f.StringVar(&s.app, "app", appOwn, "application: own (the handlers of this program), kv or none")
@@ -203,18 +180,6 @@ func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.web, "web", false, "serve browsers, the HTTP API and apps on the TCP port with the number of --user-addr")
 	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: plain HTTP)")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
-	f.StringSliceVar(
-		&s.webOrigins,
-		"web-origin",
-		nil,
-		"pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *",
-	)
-	f.StringSliceVar(
-		&s.trustedProxies,
-		"trusted-proxies",
-		nil,
-		"addresses or networks of your proxies, such as 10.0.0.0/8, whose header X-Forwarded-For tells pages apart",
-	)
 	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
 	f.StringVar(&s.webURL, "advertise-web-url", "", "URL at which apps reach this node through a proxy, such as https://node-1.example.com")
 }
@@ -258,11 +223,8 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 	if (s.webCert == "") != (s.webKey == "") {
 		errs = append(errs, errors.New("--web-cert and --web-key must be given together"))
 	}
-	if !s.web && (s.webCert != "" || s.webPage != "" || s.webURL != "" || len(s.webOrigins) > 0 || len(s.trustedProxies) > 0) {
-		errs = append(
-			errs,
-			errors.New("--web-cert, --web-key, --web-page, --web-origin, --trusted-proxies and --advertise-web-url need --web"),
-		)
+	if !s.web && (s.webCert != "" || s.webPage != "" || s.webURL != "") {
+		errs = append(errs, errors.New("--web-cert, --web-key, --web-page and --advertise-web-url need --web"))
 	}
 	if err := s.trace.validate(); err != nil {
 		errs = append(errs, err)
@@ -280,16 +242,7 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 	default:
 		errs = append(errs, fmt.Errorf("--profile %q: want local, lan or wan", s.profile))
 	}
-	if (s.auth == authTokens || s.auth == authAnyone) && s.authIssuer+s.authAudience+s.authUserClaim != "" {
-		errs = append(
-			errs,
-			fmt.Errorf(
-				"--auth-issuer, --auth-audience and --auth-user-claim are for JSON Web Tokens, not for --auth %s",
-				s.auth,
-			),
-		)
-	}
-	if s.auth == authDevNames {
+	if s.devNames {
 		errs = append(errs, s.checkDevNames())
 	}
 	mux := handlers.NewMux()
@@ -344,60 +297,12 @@ func (s *startFlags) webConfig(page fs.FS) *server.Web {
 	if s.webPage != "" {
 		page = os.DirFS(s.webPage)
 	}
-	web := &server.Web{
-		CertFile:       s.webCert,
-		KeyFile:        s.webKey,
-		Origins:        s.webOrigins,
-		Page:           page,
-		AdvertiseURL:   s.webURL,
-		TrustedProxies: s.trustedProxies,
-	}
-	if s.auth == authDevNames {
+	web := &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Page: page, AdvertiseURL: s.webURL}
+	if s.devNames {
 		web.AwaitedToken = devToken
 		web.OwnHostOnly = true // the token is no secret
 	}
 	return web
-}
-
-// The special values of --auth. Any other value is a key file or a JWKS URL.
-const (
-	authTokens = "tokens"
-	authAnyone = "anyone"
-)
-
-// accessWarnings describes the flags about access that were set, and have no effect.
-func accessWarnings(f *pflag.FlagSet) (warnings []string) {
-	for _, name := range []string{"auth-issuer", "auth-audience"} {
-		if f.Changed(name) && f.Lookup(name).Value.String() == "" {
-			warnings = append(warnings, "--"+name+" is empty, so the node does not check that claim: give a value, or remove the flag")
-		}
-	}
-	return warnings
-}
-
-// newAuthorizer returns the server.Config.Authorize callback for --auth. With nil, the node accepts
-// only open tokens.
-func (s *startFlags) newAuthorizer(
-	ctx context.Context,
-	log *slog.Logger,
-) (func(context.Context, server.AuthRequest) (handlers.Identity, error), error) {
-	switch s.auth {
-	case authTokens:
-		return nil, nil
-	case authAnyone:
-		return server.Anyone, nil
-	case authDevNames:
-		return acceptName, nil
-	}
-	return auth.JWT{
-		Keys:      s.auth,
-		Issuer:    s.authIssuer,
-		Audience:  s.authAudience,
-		UserClaim: s.authUserClaim,
-		Log:       log,
-	}.Authorize(
-		ctx,
-	)
 }
 
 type startedJSON struct {
@@ -409,7 +314,6 @@ type startedJSON struct {
 
 // start runs a node until it stops by itself or ctx ends.
 func (p *program) start(ctx context.Context, s startFlags) error {
-	s.applyDefaults(&p.console)
 	mux, level, err := s.validate(p.mux)
 	if err != nil {
 		return err
@@ -488,6 +392,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 		Zone:          s.zone,
 		Profile:       s.profile,
 		HTTPAddr:      s.http,
+		Access:        s.access,
 		Tuning:        s.tuning,
 		Join:          s.join,
 		Expect:        s.expect,
@@ -520,8 +425,8 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 	if err := s.redis.configure(&p.console, &config); err != nil {
 		return config, err
 	}
-	if config.Authorize, err = s.newAuthorizer(ctx, log); err != nil {
-		return config, classifyStartError(err)
+	if s.devNames {
+		config.Authorize = acceptName
 	}
 	if p.configure != nil {
 		if err := p.configure(&config); err != nil {

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster/datadir"
 )
 
-const firstValuesHelp = "give a setting of a new cluster its first `NAME=VALUE`, as for baton settings set; may be repeated"
+const firstValuesHelp = "give a new cluster a setting, as `NAME=VALUE` of baton settings set; may be repeated. It replaces no value,\nand never widens access to an existing cluster"
 
-// firstValueNames are the settings that a node's configuration can carry.
+// firstValueNames are the settings that a node's configuration can carry, beside the access rules.
 var firstValueNames = []string{
 	"redis-budget", "disk-budget", "lease",
 	"target-voters", "replace-dead-after", "spread", "sleep-after", "handler-timeout", "user-rate", "confirmed-reads",
@@ -45,15 +46,30 @@ func (s *startFlags) applyFirstValues() error {
 		return err
 	}
 	for _, arg := range args {
-		if name, _ := cutSetting(arg); !slices.Contains(firstValueNames, name) {
+		if name, _ := cutSetting(arg); !slices.Contains(firstValueNames, name) && c.limits.Access[name] == "" {
 			return fmt.Errorf("%s can only be set while the cluster runs: use `baton settings set`", name)
 		}
+	}
+	s.access, err = loadAccess(c.limits.Access)
+	if errors.Is(err, errNoKeyFile) && !s.mayFoundCluster() {
+		s.warnings = append(s.warnings, "the key file of --set auth cannot be read; the node follows the cluster's setting")
+		delete(c.limits.Access, "auth")
+		s.access, err = loadAccess(c.limits.Access)
+	}
+	if err != nil {
+		return err
 	}
 	s.tuning = c.limits.Tuning
 	s.redisBudget = c.limits.RedisBudget
 	s.diskBudget = c.limits.DiskBudget
 	s.lease = time.Duration(c.limits.LeaseUS) * time.Microsecond
 	return s.backup.applyFirstValues(c.backup)
+}
+
+// mayFoundCluster reports whether this start may begin a new cluster.
+func (s *startFlags) mayFoundCluster() bool {
+	record, _, _ := datadir.ReadRecord(s.data)
+	return record.ClusterID == "" && (s.init || s.expect > 0) && cmp.Or(s.cell, "first") == "first"
 }
 
 func (b *backupFlags) applyFirstValues(c admin.BackupPolicyChange) error {

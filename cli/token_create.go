@@ -23,7 +23,7 @@ An API token is valid until it is revoked. To rotate one, create another, deploy
   dashboard  view /dashboard/ on the HTTP port of any node
 
 These tokens are used up, and expire:
-  open       open the session NAME (default: a random id) once, as a client, whatever --auth says
+  open       open the session NAME (default: a random id) once, as a client, whatever the setting auth says
   join       become a node, with BATON_JOIN_TOKEN or --join-token-file; a running node must have ca.key
 
 An operator gets a directory, and passes it to other commands as --pki. Create it where ca.key is. To renew it, create

@@ -38,8 +38,8 @@ type FSM struct {
 
 	backlog   backlog
 	restoring atomic.Bool
-	// tuning is that of the state. It is a copy, because every request reads it, also within View.
-	tuning atomic.Pointer[wire.Tuning]
+	// settings is the state's row with the settings, which every request reads, also within View.
+	settings atomic.Pointer[wire.ClusterRow]
 
 	subs subscribers[store.Event]
 	keys subscribers[store.KeyEvent]
@@ -118,7 +118,7 @@ func (f *FSM) applyEntry(index uint64, e *wire.Entry, apply applyFunc) ([]*wire.
 			"its data directory and let it join again under a new id.", index, last))
 	}
 	results, events := apply(f.store, index, e)
-	f.tuning.Store(f.store.Cluster().GetTuning())
+	f.settings.Store(f.store.Cluster())
 	f.hashes.add(point{index, f.store.Hash()})
 	return results, events, f.store.TakeKeyEvents()
 }
@@ -192,7 +192,10 @@ func (f *FSM) View(fn func(*store.Reader)) {
 }
 
 // Tuning is the wire.TuningSource of this replica.
-func (f *FSM) Tuning() *wire.Tuning { return f.tuning.Load() }
+func (f *FSM) Tuning() *wire.Tuning { return f.settings.Load().GetTuning() }
+
+// AccessRules returns the cluster's present rules, which may be nil. It takes no lock.
+func (f *FSM) AccessRules() *wire.AccessRules { return f.settings.Load().GetAccess() }
 
 // Store returns the state, for changes outside the log. Raft must not be running.
 func (f *FSM) Store() *store.Store { return f.store }

@@ -121,5 +121,5 @@ func (f *FSM) setReplica(r replica) {
 	f.replica = r
 	f.hashes.reset()
 	f.hashes.add(point{r.store.Index(), r.store.Hash()})
-	f.tuning.Store(f.store.Cluster().GetTuning())
+	f.settings.Store(f.store.Cluster())
 }

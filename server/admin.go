@@ -9,10 +9,12 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/access"
+	"github.com/baton-cluster/baton/internal/node/rules"
 	"github.com/baton-cluster/baton/internal/observe/history"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/store"
 )
 
 // Migrate moves a session to another node. target is that node's name or id, or
@@ -112,6 +114,8 @@ func (n *Node) localStatus() operator.LocalStatus {
 	}
 	if n.serves.Load() {
 		l.Backup = n.backupStatus()
+		n.cluster.FSM().View(func(st *store.Reader) { l.DifferingSettings = n.cfg.differingSettings(st) })
+		l.IgnoresAuth = n.cfg.Authorize != nil && rules.NamesKeys(n.cluster.FSM().AccessRules().Find(wire.RuleAuth).GetValue())
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{
 			Open:        n.server.ConnCount(),

@@ -2,52 +2,15 @@ package server
 
 import (
 	"context"
-	"time"
 
-	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/access"
-	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/auth"
 )
 
 // AuthRequest describes a client that wants to open a session or to attach to one; see
 // Config.Authorize.
-type AuthRequest struct {
-	// Credentials are the bytes from baton.ClientConfig.Credentials, up to 8 KiB.
-	Credentials []byte
-	// Remote is the client's address, also behind one of [Web].TrustedProxies, and Transport its protocol: baton/1 (QUIC),
-	// websocket or http.
-	Remote, Transport string
-	// Session is the session's id.
-	Session string
-	// Resume is false if the client opens the session. Otherwise it claims to have a secret of
-	// the session, which is checked later.
-	Resume bool
-	// Login is set, together with Resume, if the client has no secret. The session's type then decides what the
-	// identity may do; see [handlers.SessionType]. Session is empty if the user lists their own sessions.
-	Login bool
-	// Permission is the permission that the client requests: PermitListen for a
-	// listener, PermitClose for a client that opens the session or logs in, and otherwise
-	// the permission of its secret.
-	Permission baton.Permission
-	// Previous is the result of the client's last authorization. It is set if the
-	// client reconnects automatically after a move, a crash or a lost connection.
-	// The client sends the same credentials again; if they are refused, it
-	// fetches new credentials once.
-	Previous *handlers.Identity
-	// TTL and Shared are the options of a session to be opened. A TTL of 0 is the default, and
-	// [baton.TTLNever] is the longest.
-	TTL    time.Duration
-	Shared bool
-	// GeneratedID reports that the client library chose the id of a session to be
-	// opened. Such an id cannot collide with an id that another user or the back
-	// end relies on. It belongs to no session type, so no hook decides on it: a user
-	// whom you allow such ids can store data up to the quotas of an identity.
-	GeneratedID bool
-	// Now is the current time according to most nodes' clocks. Use it to check
-	// expiry.
-	Now time.Time
-}
+type AuthRequest = auth.Request
 
 // Identity returns the identity of the client that opened a session, for hooks
 // like [handlers.LiveHooks].Resume and [handlers.Mux.OnEnd], which run without a client.
@@ -58,16 +21,15 @@ func (n *Node) Identity(session string) handlers.Identity {
 // Anyone is a Config.Authorize that lets every client open sessions.
 func Anyone(context.Context, AuthRequest) (handlers.Identity, error) { return handlers.Identity{}, nil }
 
-// noAuthorize is the default Config.Authorize: clients may resume sessions, but
-// not open them.
-func noAuthorize(_ context.Context, r AuthRequest) (handlers.Identity, error) {
-	if r.Resume {
+// authorize decides about a client: by the program's own hook, or else by the cluster's rules.
+func (n *Node) authorize(ctx context.Context, r AuthRequest) (handlers.Identity, error) {
+	switch {
+	case n.cfg.Authorize != nil:
+		return n.cfg.Authorize(ctx, r)
+	case n.embedding.hasToken(r.Credentials):
 		return handlers.Identity{}, nil
 	}
-	return handlers.Identity{}, wire.Errorf(
-		wire.Code_NOT_AUTHORISED,
-		"an open token is needed to open a session here: the back end gets one for you with `baton token create --role open` or the admin API",
-	)
+	return n.rules.Authorize(ctx, r)
 }
 
 // adaptAuthorize converts Config.Authorize to the types of package access.

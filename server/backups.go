@@ -19,8 +19,8 @@ import (
 )
 
 // Backups configures the continuous backup of a cluster that has none yet. The first node that starts with it sets the
-// cluster's policy, which from then on only admin.Client.SetBackupPolicy changes. A node whose Backups differ from the
-// policy logs a warning. Config.BackupKeys encrypts the backup, and `baton snapshot restore` restores it.
+// cluster's policy, which from then on only admin.Client.SetBackupPolicy changes. admin.Status shows if Backups differ
+// from the policy. Config.BackupKeys encrypts the backup, and `baton snapshot restore` restores it.
 // A failed upload is retried, and reported in the log, the metrics and admin.Status.
 type Backups struct {
 	// To is required: a [backup.Folder] that all nodes share, or a bucket of the package server/backup/s3.
@@ -120,7 +120,7 @@ func (n *Node) startBackups(ctx context.Context) error {
 	n.spawn(func() { n.archiver.Probe(n.ctx) })
 
 	offer := policyOffer{
-		flags: n.cfg.Backups.policy(), view: n.cluster.FSM().View, identity: n.identity, log: n.cfg.Log,
+		flags: n.cfg.Backups.policy(), view: n.cluster.FSM().View, identity: n.identity,
 		propose: func(ctx context.Context, cmd *wire.Command) ([]*wire.Result, error) {
 			return n.cells.Propose(ctx, wire.FirstCell, cmd)
 		},

@@ -230,13 +230,9 @@ func (c *settingsTest) checkStoppedFirstCell(room *baton.Session) {
 	_, err = access.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "ada"})
 	wantCode(t, err, wire.Code_RETRY)
 
-	c.budget = 0
 	rig.Must(t, c.Open(0, 1, 2))
-	c.Kill(3)
-	c.budget = 1 << 29
-	rig.Must(t, c.Open(3))
-	rig.Eventually(t, "the node's configuration has changed the budget", func() bool {
-		limits, err := c.inNext.Limits(c.ctx)
-		return err == nil && limits.RedisBudget.Limit == c.budget
+	rig.Eventually(t, "the status shows that the node's budget is not in force", func() bool {
+		st, err := c.inFirst.Status(c.ctx)
+		return err == nil && slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool { return len(n.DifferingSettings) == 1 })
 	})
 }

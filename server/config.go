@@ -31,6 +31,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env/steady"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
+	"github.com/baton-cluster/baton/internal/node/rules"
 	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/raft/lease"
@@ -68,9 +69,11 @@ type Config struct {
 	// and AdvertiseMgmt are complete host:port addresses, for nodes behind a port
 	// forwarder.
 	AdvertiseHost, AdvertiseUser, AdvertiseMgmt string
-	// Authorize decides which clients may open sessions; [Anyone] allows all. If
-	// it is nil, clients can resume existing sessions, but need an open token to
-	// open a session.
+	// Access gives a new cluster its rules for logins, web origins and proxies. In an existing cluster it only supplies
+	// an auth-issuer or an auth-audience that nobody has set. [admin.Client.SetLimits] changes the rules.
+	Access admin.AccessRules
+	// Authorize, if set, decides at this node which clients may open sessions, in place
+	// of the cluster's setting auth. [Anyone] allows all.
 	//
 	// It is called before a session is opened and whenever a client attaches to a
 	// session, at the node that the client is connected to, possibly more than
@@ -159,8 +162,8 @@ type Config struct {
 	// Lease is how long a worker may serve reads from memory after a majority has
 	// renewed its lease. A failover waits for the lease to expire. The range is
 	// 200 ms to 5 s; the default is 250 ms in profile lan, 1 s in local and 3 s in wan. It applies to the
-	// whole cluster: a node that restarts with another value changes it, as
-	// admin.Client.SetLimits does.
+	// whole cluster: a new cluster gets the value of its first leader, and from then on only
+	// admin.Client.SetLimits changes it.
 	Lease time.Duration
 	// RedisBudget bounds the total size of the Redis keys, which every node holds in memory,
 	// in bytes. Like Lease, it applies to the whole cluster. A new cluster gets a quarter of the
@@ -267,6 +270,10 @@ func (c Config) check() (Config, error) {
 	if err := operator.TuningRow(c.Tuning).Check(); err != nil {
 		faults = append(faults, wire.AsError(err).Message)
 	}
+	var err error
+	if c.Access, err = rules.Check(c.Access); err != nil {
+		faults = append(faults, wire.AsError(err).Message)
+	}
 	for _, a := range c.Join {
 		need(env.IsHostPort(a), "Join holds "+strconv.Quote(a)+", which is not host:port")
 	}
@@ -280,9 +287,6 @@ func (c Config) check() (Config, error) {
 func (c *Config) setDefaults() {
 	if c.Mux == nil {
 		c.Mux = handlers.KV()
-	}
-	if c.Authorize == nil {
-		c.Authorize = noAuthorize
 	}
 	c.HandlerTimeout = max(cmp.Or(c.HandlerTimeout, HandlerTimeoutDefault), 0)
 	c.MemoryLimit = cmp.Or(c.MemoryLimit, env.MemoryLimit())

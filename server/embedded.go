@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"crypto/rand"
 	"crypto/subtle"
 	"errors"
@@ -13,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -44,7 +42,6 @@ func embed(c *Config) (e *embedding, err error) {
 	}
 	if c.Authorize == nil {
 		e.token = rand.Text()
-		c.Authorize = e.authorize
 	}
 	const loopback = "127.0.0.1:0"
 	c.Name, c.Profile, c.Expect = cmp.Or(c.Name, "n1"), cmp.Or(c.Profile, "local"), cmp.Or(c.Expect, 1)
@@ -53,12 +50,9 @@ func embed(c *Config) (e *embedding, err error) {
 	return e, nil
 }
 
-// authorize is noAuthorize, except that clients with the token may also open sessions.
-func (e *embedding) authorize(ctx context.Context, r AuthRequest) (handlers.Identity, error) {
-	if subtle.ConstantTimeCompare(r.Credentials, []byte(e.token)) == 1 {
-		return handlers.Identity{}, nil
-	}
-	return noAuthorize(ctx, r)
+// hasToken reports whether credentials are those of Node.ClientConfig. e may be nil.
+func (e *embedding) hasToken(credentials []byte) bool {
+	return e != nil && e.token != "" && subtle.ConstantTimeCompare(credentials, []byte(e.token)) == 1
 }
 
 // removeTempDir removes the temporary data directory, if there is one. e may be nil.

@@ -77,7 +77,7 @@ func TestOperatorWithoutASecret(t *testing.T) {
 }
 
 // TestFullClusterMakesSpace fills a cluster. The operator closes a session, raises the
-// budget, and a node that is started again with another budget changes it.
+// budget, and a node that is started again with another budget does not change it.
 func TestFullClusterMakesSpace(t *testing.T) {
 	t.Parallel()
 	budget := uint64(20_000)
@@ -109,7 +109,7 @@ func TestFullClusterMakesSpace(t *testing.T) {
 	rig.Must(t, <-waits)
 	for _, step := range []struct{ flag, want uint64 }{
 		{budget, 10 * budget},      // the flag is as it was: it does not undo the operator's change
-		{30 * budget, 30 * budget}, // the operator changed the flag
+		{30 * budget, 10 * budget}, // nor does a changed flag
 	} {
 		rig.Must(t, c.Nodes[0].Close())
 		budget = step.flag

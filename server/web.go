@@ -15,23 +15,18 @@ import (
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/gateway/web"
 	"github.com/baton-cluster/baton/internal/node/access"
-	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
 // Web configures the web port, which serves pages, the HTTP API and apps on the TCP port with the number of the
-// user port.
+// user port. [Config].Access has the origins and the proxies.
 type Web struct {
 	// CertFile and KeyFile hold a publicly trusted certificate for the node's
 	// advertised host name. They are reloaded when they change. Without them the
 	// port serves plain HTTP/1.1: for development, or behind a proxy that terminates TLS.
 	CertFile, KeyFile string
-	// Origins lists the web origins that may connect, in addition to the node's
-	// own host, for example https://app.example.com, https://*.example.com, or *
-	// for all.
-	Origins []string
 	// OwnHostOnly makes the port refuse, with status 403, each request whose Host header is not an IP address, localhost or
 	// the node's advertised name. Set it if reaching the port is all that a client needs, as on a developer's machine:
 	// any web site can make its own name resolve to that address.
@@ -43,10 +38,6 @@ type Web struct {
 	// https://node-1.example.com or https://example.com/node-1. It has at most 256 bytes, and must
 	// lead to this node alone. By default apps connect to the advertised user address.
 	AdvertiseURL string
-	// TrustedProxies lists the addresses of your proxies, or their networks such as 10.0.0.0/8. A request from one of
-	// them counts for the client that its header X-Forwarded-For names. Otherwise all anonymous pages behind a proxy
-	// share one set of limits.
-	TrustedProxies []string
 	// AwaitedToken is the text of an API token that a script creates as soon as the cluster has formed. While it does not
 	// exist, requests with it fail with a retryable error instead of token_unknown.
 	AwaitedToken string
@@ -98,18 +89,14 @@ func (n *Node) openWeb(auth *access.Authorizer) (err error) {
 	if w == nil {
 		return nil
 	}
-	proxies, err := admission.ParseProxies(w.TrustedProxies)
-	if err != nil {
-		return err
-	}
 	n.web.api = n.openHTTPAPI(auth)
 	n.web.gateway, err = web.New(web.Config{
 		CertFile:    w.CertFile,
 		KeyFile:     w.KeyFile,
-		Origins:     w.Origins,
+		Origins:     n.rules.Origins,
 		Page:        w.Page,
 		Host:        cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
-		Proxies:     proxies,
+		Proxies:     n.rules.Proxies,
 		OwnHostOnly: w.OwnHostOnly,
 		Handlers: map[string]http.Handler{
 			httpapi.Prefix: n.web.api,

@@ -13,7 +13,7 @@ func init() {
 	declare((*wire.Command).GetInitCluster, applyInitCluster, properties{4, beforeInit, anyCell, runsInRecovery, followersLag})
 	declare((*wire.Command).GetTick, applyTick, properties{4, beforeInit, anyCell, runsInRecovery, isFollowersBarrier})
 	declare((*wire.Command).GetSetLease, applySetLease, properties{4, afterInit, firstCellOnly, runsInRecovery, followersLag})
-	declare((*wire.Command).GetSetLimits, applySetLimits, properties{4, afterInit, firstCellOnly, runsInRecovery, followersLag})
+	declare((*wire.Command).GetSetLimits, applySetLimits, properties{4, afterInit, firstCellOnly, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetRaiseLevel, applyRaiseLevel, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
@@ -65,12 +65,15 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 		old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()), cmp.Or(c.GetEraseWithinUs(), old.GetEraseWithinUs()),
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
 		c.GetFirstTuning().With(old.GetTuning()).With(c.GetTuning()),
+		c.GetFirstAccess().With(old.GetAccess()).With(c.GetAccess()),
 	}
 	switch {
 	case !namesLimit(c), len(keys.GetPrefix()) > wire.KeyBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
 	case !isValidEraseWithin(c.GetEraseWithinUs()), next.tuning.Check() != nil:
 		res.Code = wire.Code_BAD_REQUEST
+	case isMakerOutdated(tx, c.GetMaker()):
+		res.Code = wire.Code_RETRY
 	case keys != nil && !tx.Keyspace().SetQuota(keys):
 		res.Code = wire.Code_TOO_MANY
 	case !next.set(tx) && keys == nil:
@@ -84,7 +87,7 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 func namesLimit(c *wire.SetLimits) bool {
 	return cmp.Or(c.GetRedisBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) != 0 ||
 		c.GetIdentityQuota() != nil || c.GetAddressQuota() != nil || c.GetKeyQuota() != nil ||
-		c.GetTuning() != nil || c.GetFirstTuning() != nil
+		c.GetTuning() != nil || c.GetFirstTuning() != nil || c.GetAccess() != nil || c.GetFirstAccess() != nil
 }
 
 func isValidEraseWithin(us uint64) bool {
@@ -93,11 +96,12 @@ func isValidEraseWithin(us uint64) bool {
 
 // limits holds the cluster-wide limits that are stored in wire.ClusterRow: the budgets, the length of leases, the size
 // of a session's collections, the deadline for erasing deleted data, the quotas for each identity and client address,
-// and the tuning of the nodes.
+// the tuning of the nodes, and the access rules.
 type limits struct {
 	redisBudget, diskBudget, leaseUS, itemBytesMax, eraseWithinUS uint64
 	identity, address                                             *wire.Quota
 	tuning                                                        *wire.Tuning
+	access                                                        *wire.AccessRules
 }
 
 // set stores the limits in the replicated state, and reports whether any of them has changed. A quota whose fields are
@@ -110,14 +114,16 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 	}
 	old := tx.Cluster()
 	if old.RedisBudget == l.redisBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
-		old.EraseWithinUs == l.eraseWithinUS && proto.Equal(old.IdentityQuota, l.identity) && proto.Equal(old.AddressQuota, l.address) &&
-		proto.Equal(old.Tuning, l.tuning) {
+		old.EraseWithinUs == l.eraseWithinUS && proto.Equal(old.IdentityQuota, l.identity) &&
+		proto.Equal(old.AddressQuota, l.address) &&
+		proto.Equal(old.Tuning, l.tuning) &&
+		proto.Equal(old.Access, l.access) {
 		return false
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		row.RedisBudget, row.LeaseUs, row.IdentityQuota, row.AddressQuota = l.redisBudget, l.leaseUS, l.identity, l.address
 		row.DiskBudget, row.ItemBytesMax, row.EraseWithinUs = l.diskBudget, l.itemBytesMax, l.eraseWithinUS
-		row.Tuning = l.tuning
+		row.Tuning, row.Access = l.tuning, l.access
 	})
 	return true
 }

@@ -46,7 +46,8 @@ type Recovery struct {
 	// to the backup storage of the original.
 	NoBackups bool
 	// PredatesLockOut is set if the state is older than a lock-out, in which an operator has shut a stolen machine out
-	// of the cluster. Backups are then paused, because the thief may have set the state's backup policy.
+	// of the cluster. The thief may have changed its settings. So backups are paused, and all access rules are removed
+	// unless they are those of the founding.
 	PredatesLockOut bool
 	// PausesTTLs is set if the time between the state and the start of the new cluster must not count for the TTLs of
 	// sessions, nor for the waits of tasks. In a state that has no record of the wall clock, each running TTL
@@ -87,6 +88,9 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 		row.RedisBudget = cmp.Or(b.RedisBudget, row.RedisBudget)
 		row.DiskBudget = cmp.Or(b.DiskBudget, row.DiskBudget)
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
+		if b.PredatesLockOut && slices.ContainsFunc(row.Access.GetRules(), func(r *wire.AccessRule) bool { return r.GetMaker() != "" }) {
+			row.Access = nil // all, because keys without their audience would admit more
+		}
 		if newCluster {
 			row.Keys = []*wire.KeyGeneration{
 				{

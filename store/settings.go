@@ -89,7 +89,7 @@ func adoptLimits(tx *state.Tx, p *wire.Settings) {
 	}
 	next := limits{
 		p.GetRedisBudget(), p.GetDiskBudget(), state.ClampLease(p.GetLeaseUs()), p.GetItemBytesMax(), p.GetEraseWithinUs(),
-		p.GetIdentityQuota(), p.GetAddressQuota(), p.GetTuning(),
+		p.GetIdentityQuota(), p.GetAddressQuota(), p.GetTuning(), p.GetAccess(),
 	}
 	if next.set(tx) {
 		tx.EmitCopied(Event{Kind: EventCluster})

@@ -106,6 +106,7 @@ func TestSettingsChangeOnlyInTheFirstCell(t *testing.T) {
 		keyQuota("a", 1), keyQuota("b", 2), keyQuota("a", 0), makeTokenCmd(1, "", second), useTokenCmd(1, "n", 1),
 		revokeCmd("", "ada", 5, 0), revokeCmd("", "ada", 7, 0), revokeCmd("", "eve", 5, 0), liftIdentityCmd("eve"), setTrustCmd(1), lockOutCmd(2, 3, 9),
 		{Kind: &wire.Command_SetLease{SetLease: &wire.SetLease{LeaseUs: wire.LeaseUSMax}}},
+		commandOf(&wire.SetLimits{Access: wire.NewAccessRules(map[string]string{wire.RuleAudience: "shop"}, "ada")}),
 		commandOf(&wire.SetLimits{Tuning: &wire.Tuning{TargetVoters: 5, Spread: new(false)}}),
 		{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{RedisBudget: 7, IdentityQuota: &wire.Quota{Sessions: 1}, AddressQuota: &wire.Quota{Bytes: 2}}}},
 	} {

@@ -32,8 +32,8 @@ func applySetTrust(tx *state.Tx, c *wire.SetTrust, res *wire.Result) {
 	}
 }
 
-// applyLockOut shuts a stolen machine out of the cluster. It replaces the shared keys, and removes all join tokens. It
-// also removes the API tokens and the parts of the backup policy that the command does not list as kept. Because the
+// applyLockOut shuts a stolen machine out of the cluster. It replaces the shared keys and the access rules. It removes
+// all join tokens, and the API tokens and the parts of the backup policy that the command does not list as kept. Because the
 // command lists what stays, whatever the thief has created after the lock-out was planned is removed too.
 func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 	keys := c.GetKeys()
@@ -42,6 +42,7 @@ func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 			Generation: keys.GetGeneration(), Root: keys.GetRoot(), Nonce: keys.GetNonce(), Kinds: wire.KeyKindsAll,
 			MadeUs: tx.TimeUS(), WallUs: tx.WallUS(), By: truncateNote(keys.GetBy()),
 		}}
+		row.Access = c.GetAccess()
 	})
 	for _, t := range tx.JoinTokens() { // also used tokens, because their nodes may repeat the request
 		state.JoinTokens.Delete(tx, t)
@@ -54,7 +55,7 @@ func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 	revokeBackupParts(tx, c.GetKeptBackupParts())
 }
 
-// isMakerOutdated reports whether m, the operator or node that creates a token or a backup policy, was authenticated
+// isMakerOutdated reports whether m, the operator or node that creates a token or changes a setting, was authenticated
 // under a certificate authority that has since been replaced to lock out a stolen machine. The command must then be
 // refused, because m may be the thief.
 func isMakerOutdated(tx *state.Tx, m *wire.Maker) bool {

@@ -210,12 +210,6 @@ func CopyIdentity(from, to string) error {
 	return writeFileSync(to, NodeFile, identity)
 }
 
-// ReadFile decodes the named JSON file of the data directory into v, and reports whether the file exists.
-func (l *DirLock) ReadFile(name string, v any) (bool, error) { return readJSON(l.dir, name, v) }
-
-// WriteFile encodes v as JSON, and replaces the named file of the data directory atomically and durably.
-func (l *DirLock) WriteFile(name string, v any) error { return writeJSON(l.dir, name, v) }
-
 // Close releases the lock. It may be called more than once. If this process runs as root and the directory belongs to
 // another user, Close first makes that user the owner of the files in it, so that a node can still run as that user.
 func (l *DirLock) Close() error {

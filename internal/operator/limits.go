@@ -2,10 +2,13 @@ package operator
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/rules"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -22,6 +25,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 		out.SessionItems = st.ItemBytesMax()
 		out.EraseWithinUS = st.EraseWithin().Microseconds()
 		out.Tuning = describeTuning(st.Cluster().GetTuning())
+		out.Access = describeAccess(st.Cluster().GetAccess())
 		out.OwnTuning = o.cfg.OwnTuning
 		identity, address := st.Quotas()
 		out.Identity = admin.Quota{Sessions: identity.GetSessions(), Bytes: identity.GetBytes()}
@@ -41,7 +45,7 @@ func (o *Operator) checkLimits(c admin.LimitsChange) error {
 		return us != 0 && (us < low.Microseconds() || us > high.Microseconds())
 	}
 	switch {
-	case c == admin.LimitsChange{By: c.By}:
+	case reflect.DeepEqual(c, admin.LimitsChange{By: c.By}):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
 	case isOutside(c.LeaseUS, lease.TMin, lease.TMax):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a lease lasts %v to %v", lease.TMin, lease.TMax)
@@ -53,6 +57,9 @@ func (o *Operator) checkLimits(c admin.LimitsChange) error {
 
 func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {
 	if err := o.checkLimits(c); err != nil {
+		return admin.Limits{}, err
+	}
+	if err := o.setAccess(ctx, c); err != nil {
 		return admin.Limits{}, err
 	}
 	const refused = "the cell has refused the change: see `baton status`"
@@ -75,8 +82,39 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 			return admin.Limits{}, err
 		}
 	}
-	o.cfg.Cells.SpreadSettings(ctx)
-	return o.getLimits(ctx, struct{}{})
+	lagging := o.cfg.Cells.SpreadSettings(ctx)
+	out, err := o.getLimits(ctx, struct{}{})
+	out.Lagging = o.cfg.Cells.Labels(lagging)
+	return out, err
+}
+
+// setAccess checks and commits the access rules of a change, if it has any.
+func (o *Operator) setAccess(ctx context.Context, c admin.LimitsChange) error {
+	values, err := rules.Check(c.Access)
+	if err != nil || len(values) == 0 {
+		return err
+	}
+	caller := trust.CallerOf(ctx)
+	set := &wire.SetLimits{Access: wire.NewAccessRules(values, caller.ID), Maker: caller.Maker(), By: c.By}
+	err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "a lock-out has come first: retry")
+	if err == nil {
+		o.auditAccess(ctx, admin.MethodSetLimits.Path, values)
+	}
+	return err
+}
+
+// auditAccess records new access rules. The record of the request omits them, because an invalid value may be a secret.
+func (o *Operator) auditAccess(ctx context.Context, method string, values admin.AccessRules) {
+	o.cfg.Audit.With("operator", trust.CallerOf(ctx).Name, "method", method, "outcome", "changed").
+		Info("audit", "access", describeAccess(wire.NewAccessRules(values, "")))
+}
+
+func describeAccess(a *wire.AccessRules) admin.AccessRules {
+	out := admin.AccessRules{}
+	for _, rule := range a.GetRules() {
+		out[rule.GetName()] = rule.Describe()
+	}
+	return out
 }
 
 // TuningRow converts t to its format in the log. It returns nil if no field of t is set.

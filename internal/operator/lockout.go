@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/rules"
 	"github.com/baton-cluster/baton/internal/node/trust"
 )
 
@@ -16,7 +17,13 @@ func (o *Operator) lockOut(ctx context.Context, req admin.LockOutRequest) (admin
 	if err != nil {
 		return admin.LockOutResult{}, err
 	}
+	if req.Set, err = rules.Check(req.Set); err != nil {
+		return admin.LockOutResult{}, err
+	}
 	out, err := o.cfg.Trust.LockOut(ctx, req, status.Nodes)
+	if err == nil && !req.DryRun && len(req.Set) > 0 {
+		o.auditAccess(ctx, admin.MethodLockOut.Path, req.Set)
+	}
 	if errors.Is(err, trust.ErrOwnNode) {
 		if err = o.cfg.Group.TransferLeadership(ctx); err == nil {
 			err = errNoLeader // the request goes to the next leader

@@ -57,7 +57,7 @@ var aftermaths = map[string]aftermath{
 	admin.MethodOpenSession.Path:    {stays: "session open"},
 	admin.MethodCallSession.Path:    {stays: "session call"},
 	admin.MethodCloseSession.Path:   {stays: "session close"},
-	admin.MethodSetLimits.Path:      {stays: "settings set"},
+	admin.MethodSetLimits.Path:      {endedBy: "the operator decides about the access rules", stays: "settings set"},
 	admin.MethodDisconnect.Path:     {stays: "clients disconnect"},
 	admin.MethodLiftRevocation.Path: {stays: "clients allow"},
 	admin.MethodDrain.Path:          {stays: "drain"},

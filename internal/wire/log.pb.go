@@ -9822,13 +9822,16 @@ type SetLimits struct {
 	By          string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	DiskBudget  uint64                 `protobuf:"varint,3,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"` // limit on all sessions, their items, and Redis keys; 0: unchanged
 	// The quotas per identity and per address; absent: unchanged.
-	IdentityQuota *Quota    `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
-	AddressQuota  *Quota    `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
-	KeyQuota      *KeyQuota `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"`                   // changes or adds the quota of one prefix
-	ItemBytesMax  uint64    `protobuf:"varint,160,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`    // as in ClusterRow; 0: unchanged
-	EraseWithinUs uint64    `protobuf:"varint,161,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"` // as in ClusterRow; 0: unchanged
-	Tuning        *Tuning   `protobuf:"bytes,170,opt,name=tuning,proto3" json:"tuning,omitempty"`                                       // the fields that are set replace the cluster's
-	FirstTuning   *Tuning   `protobuf:"bytes,171,opt,name=first_tuning,json=firstTuning,proto3" json:"first_tuning,omitempty"`          // the fields that are set apply only where the cluster has no value yet
+	IdentityQuota *Quota       `protobuf:"bytes,141,opt,name=identity_quota,json=identityQuota,proto3" json:"identity_quota,omitempty"`
+	AddressQuota  *Quota       `protobuf:"bytes,142,opt,name=address_quota,json=addressQuota,proto3" json:"address_quota,omitempty"`
+	KeyQuota      *KeyQuota    `protobuf:"bytes,143,opt,name=key_quota,json=keyQuota,proto3" json:"key_quota,omitempty"`                   // changes or adds the quota of one prefix
+	ItemBytesMax  uint64       `protobuf:"varint,160,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`    // as in ClusterRow; 0: unchanged
+	EraseWithinUs uint64       `protobuf:"varint,161,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"` // as in ClusterRow; 0: unchanged
+	Tuning        *Tuning      `protobuf:"bytes,170,opt,name=tuning,proto3" json:"tuning,omitempty"`                                       // the fields that are set replace the cluster's
+	FirstTuning   *Tuning      `protobuf:"bytes,171,opt,name=first_tuning,json=firstTuning,proto3" json:"first_tuning,omitempty"`          // the fields that are set apply only where the cluster has no value yet
+	Access        *AccessRules `protobuf:"bytes,172,opt,name=access,proto3" json:"access,omitempty"`                                       // these rules replace the cluster's of the same names
+	FirstAccess   *AccessRules `protobuf:"bytes,173,opt,name=first_access,json=firstAccess,proto3" json:"first_access,omitempty"`          // these apply only where the cluster has no rule of that name
+	Maker         *Maker       `protobuf:"bytes,174,opt,name=maker,proto3" json:"maker,omitempty"`                                         // of these rules; absent in the first entry of a cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9928,6 +9931,123 @@ func (x *SetLimits) GetFirstTuning() *Tuning {
 	return nil
 }
 
+func (x *SetLimits) GetAccess() *AccessRules {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
+func (x *SetLimits) GetFirstAccess() *AccessRules {
+	if x != nil {
+		return x.FirstAccess
+	}
+	return nil
+}
+
+func (x *SetLimits) GetMaker() *Maker {
+	if x != nil {
+		return x.Maker
+	}
+	return nil
+}
+
+// AccessRules holds the settings that decide which clients the nodes admit.
+type AccessRules struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rules         []*AccessRule          `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"` // those that were set, in the order of AccessNames
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessRules) Reset() {
+	*x = AccessRules{}
+	mi := &file_wire_log_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessRules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessRules) ProtoMessage() {}
+
+func (x *AccessRules) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *AccessRules) GetRules() []*AccessRule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+// AccessRule is one setting of AccessRules.
+type AccessRule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"` // as in admin.AccessRules
+	Maker         string                 `protobuf:"bytes,3,opt,name=maker,proto3" json:"maker,omitempty"` // the id of the Credential that has set it; empty if the cluster was founded with it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessRule) Reset() {
+	*x = AccessRule{}
+	mi := &file_wire_log_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessRule) ProtoMessage() {}
+
+func (x *AccessRule) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *AccessRule) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AccessRule) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *AccessRule) GetMaker() string {
+	if x != nil {
+		return x.Maker
+	}
+	return ""
+}
+
 // Tuning holds the settings of the cluster that nodes follow, and that no rule of the store depends on. A field that is
 // 0 or absent is not set, and each node then follows its own configuration.
 type Tuning struct {
@@ -9945,7 +10065,7 @@ type Tuning struct {
 
 func (x *Tuning) Reset() {
 	*x = Tuning{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9957,7 +10077,7 @@ func (x *Tuning) String() string {
 func (*Tuning) ProtoMessage() {}
 
 func (x *Tuning) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10028,7 +10148,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10040,7 +10160,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10079,7 +10199,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10091,7 +10211,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10137,7 +10257,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10149,7 +10269,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10206,7 +10326,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10218,7 +10338,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10291,7 +10411,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10303,7 +10423,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10404,7 +10524,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10416,7 +10536,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10460,7 +10580,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10472,7 +10592,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10509,7 +10629,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10521,7 +10641,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10578,7 +10698,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10590,7 +10710,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10712,7 +10832,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10724,7 +10844,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10774,7 +10894,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10786,7 +10906,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10834,7 +10954,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10846,7 +10966,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10960,7 +11080,7 @@ type BackupMakers struct {
 
 func (x *BackupMakers) Reset() {
 	*x = BackupMakers{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10972,7 +11092,7 @@ func (x *BackupMakers) String() string {
 func (*BackupMakers) ProtoMessage() {}
 
 func (x *BackupMakers) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11015,7 +11135,7 @@ type BackupPause struct {
 
 func (x *BackupPause) Reset() {
 	*x = BackupPause{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11027,7 +11147,7 @@ func (x *BackupPause) String() string {
 func (*BackupPause) ProtoMessage() {}
 
 func (x *BackupPause) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11065,7 +11185,7 @@ type SetBackupPolicy struct {
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11077,7 +11197,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11129,7 +11249,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11141,7 +11261,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11267,7 +11387,7 @@ type ArchiveManifest struct {
 
 func (x *ArchiveManifest) Reset() {
 	*x = ArchiveManifest{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11279,7 +11399,7 @@ func (x *ArchiveManifest) String() string {
 func (*ArchiveManifest) ProtoMessage() {}
 
 func (x *ArchiveManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11359,7 +11479,7 @@ type ArchiveSpan struct {
 
 func (x *ArchiveSpan) Reset() {
 	*x = ArchiveSpan{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11371,7 +11491,7 @@ func (x *ArchiveSpan) String() string {
 func (*ArchiveSpan) ProtoMessage() {}
 
 func (x *ArchiveSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11425,7 +11545,7 @@ type ArchiveClock struct {
 
 func (x *ArchiveClock) Reset() {
 	*x = ArchiveClock{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11437,7 +11557,7 @@ func (x *ArchiveClock) String() string {
 func (*ArchiveClock) ProtoMessage() {}
 
 func (x *ArchiveClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11495,7 +11615,7 @@ type TimeDoubt struct {
 
 func (x *TimeDoubt) Reset() {
 	*x = TimeDoubt{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11507,7 +11627,7 @@ func (x *TimeDoubt) String() string {
 func (*TimeDoubt) ProtoMessage() {}
 
 func (x *TimeDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11554,7 +11674,7 @@ type ArchiveInspection struct {
 
 func (x *ArchiveInspection) Reset() {
 	*x = ArchiveInspection{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11566,7 +11686,7 @@ func (x *ArchiveInspection) String() string {
 func (*ArchiveInspection) ProtoMessage() {}
 
 func (x *ArchiveInspection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11640,7 +11760,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11652,7 +11772,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11814,7 +11934,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11826,7 +11946,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11887,7 +12007,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11899,7 +12019,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11977,7 +12097,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11989,7 +12109,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12033,7 +12153,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12045,7 +12165,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12089,7 +12209,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12101,7 +12221,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12151,7 +12271,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12163,7 +12283,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12195,13 +12315,14 @@ type LockOut struct {
 	Keys            *RotateKeys            `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"`                                                // kinds is ignored
 	KeptTokens      [][]byte               `protobuf:"bytes,2,rep,name=kept_tokens,json=keptTokens,proto3" json:"kept_tokens,omitempty"`                  // hashes of API tokens
 	KeptBackupParts []string               `protobuf:"bytes,3,rep,name=kept_backup_parts,json=keptBackupParts,proto3" json:"kept_backup_parts,omitempty"` // of the backup policy; see BackupPart.ID
+	Access          *AccessRules           `protobuf:"bytes,4,opt,name=access,proto3" json:"access,omitempty"`                                            // replaces all rules of the cluster
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12213,7 +12334,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12245,6 +12366,13 @@ func (x *LockOut) GetKeptBackupParts() []string {
 	return nil
 }
 
+func (x *LockOut) GetAccess() *AccessRules {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
 // RevokeAPIToken removes a token. It is a duplicate if no token has the hash.
 type RevokeAPIToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -12255,7 +12383,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12267,7 +12395,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12299,7 +12427,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12311,7 +12439,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12358,7 +12486,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12370,7 +12498,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12424,7 +12552,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12436,7 +12564,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12492,7 +12620,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12504,7 +12632,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12533,7 +12661,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12545,7 +12673,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12583,13 +12711,14 @@ type ClusterRow struct {
 	ItemBytesMax  uint64                 `protobuf:"varint,220,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`    // bounds the items of one session; 0: ItemBytesDefault
 	EraseWithinUs uint64                 `protobuf:"varint,221,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"` // how long deleted data may stay in the files of a node; 0: EraseWithinDefault
 	Tuning        *Tuning                `protobuf:"bytes,222,opt,name=tuning,proto3" json:"tuning,omitempty"`
+	Access        *AccessRules           `protobuf:"bytes,223,opt,name=access,proto3" json:"access,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12601,7 +12730,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12731,6 +12860,13 @@ func (x *ClusterRow) GetTuning() *Tuning {
 	return nil
 }
 
+func (x *ClusterRow) GetAccess() *AccessRules {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
 // WallClock relates log time to the voters' wall clocks.
 type WallClock struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -12747,7 +12883,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12759,7 +12895,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12835,7 +12971,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12847,7 +12983,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12903,7 +13039,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12915,7 +13051,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12994,7 +13130,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13006,7 +13142,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13098,7 +13234,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13110,7 +13246,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13153,7 +13289,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13165,7 +13301,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13263,7 +13399,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13275,7 +13411,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13443,7 +13579,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13455,7 +13591,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13490,7 +13626,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13502,7 +13638,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13546,7 +13682,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13558,7 +13694,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13643,7 +13779,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13655,7 +13791,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13705,7 +13841,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13717,7 +13853,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13851,7 +13987,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13863,7 +13999,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14185,7 +14321,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14197,7 +14333,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14395,7 +14531,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14407,7 +14543,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14590,7 +14726,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14602,7 +14738,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14640,7 +14776,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14652,7 +14788,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14705,7 +14841,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14717,7 +14853,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14774,7 +14910,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14786,7 +14922,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14830,7 +14966,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14842,7 +14978,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14979,7 +15115,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14991,7 +15127,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15021,7 +15157,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15033,7 +15169,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15077,7 +15213,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15089,7 +15225,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15135,7 +15271,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15147,7 +15283,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15205,7 +15341,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15217,7 +15353,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15268,7 +15404,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15280,7 +15416,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15341,7 +15477,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15353,7 +15489,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15505,6 +15641,7 @@ type Settings struct {
 	ItemBytesMax   uint64                 `protobuf:"varint,20,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`
 	EraseWithinUs  uint64                 `protobuf:"varint,21,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"`
 	Tuning         *Tuning                `protobuf:"bytes,22,opt,name=tuning,proto3" json:"tuning,omitempty"`
+	Access         *AccessRules           `protobuf:"bytes,23,opt,name=access,proto3" json:"access,omitempty"`
 	DiskBudget     uint64                 `protobuf:"varint,9,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
 	BackupPolicy   *BackupPolicy          `protobuf:"bytes,90,opt,name=backup_policy,json=backupPolicy,proto3" json:"backup_policy,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -15513,7 +15650,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15525,7 +15662,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15620,6 +15757,13 @@ func (x *Settings) GetTuning() *Tuning {
 	return nil
 }
 
+func (x *Settings) GetAccess() *AccessRules {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
 func (x *Settings) GetDiskBudget() uint64 {
 	if x != nil {
 		return x.DiskBudget
@@ -15646,7 +15790,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15658,7 +15802,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15712,7 +15856,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15724,7 +15868,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15824,7 +15968,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15836,7 +15980,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15887,7 +16031,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15899,7 +16043,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15984,7 +16128,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15996,7 +16140,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16034,7 +16178,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16046,7 +16190,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16093,7 +16237,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16105,7 +16249,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16213,7 +16357,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16225,7 +16369,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16280,7 +16424,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16292,7 +16436,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16362,7 +16506,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16374,7 +16518,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16445,7 +16589,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16457,7 +16601,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16492,7 +16636,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16504,7 +16648,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16542,7 +16686,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16554,7 +16698,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16605,7 +16749,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16617,7 +16761,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16654,7 +16798,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16666,7 +16810,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16701,7 +16845,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16713,7 +16857,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16741,7 +16885,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16753,7 +16897,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16775,7 +16919,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16787,7 +16931,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16820,7 +16964,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16832,7 +16976,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16886,7 +17030,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16898,7 +17042,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16942,7 +17086,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16954,7 +17098,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17004,7 +17148,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17016,7 +17160,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17121,7 +17265,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17133,7 +17277,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[187]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17165,7 +17309,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17177,7 +17321,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[188]
+	mi := &file_wire_log_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17227,7 +17371,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17239,7 +17383,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[189]
+	mi := &file_wire_log_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17270,7 +17414,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17282,7 +17426,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[190]
+	mi := &file_wire_log_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17328,7 +17472,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17340,7 +17484,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[191]
+	mi := &file_wire_log_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17392,7 +17536,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17404,7 +17548,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[192]
+	mi := &file_wire_log_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17449,7 +17593,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17461,7 +17605,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[193]
+	mi := &file_wire_log_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17503,7 +17647,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17515,7 +17659,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[194]
+	mi := &file_wire_log_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17595,7 +17739,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17607,7 +17751,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[195]
+	mi := &file_wire_log_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17642,7 +17786,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17654,7 +17798,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[196]
+	mi := &file_wire_log_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17676,7 +17820,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17688,7 +17832,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[197]
+	mi := &file_wire_log_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17717,7 +17861,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17729,7 +17873,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[198]
+	mi := &file_wire_log_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17765,7 +17909,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17777,7 +17921,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[199]
+	mi := &file_wire_log_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17855,7 +17999,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -17867,7 +18011,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[200]
+	mi := &file_wire_log_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -18732,7 +18876,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\fR\x04user\"Q\n" +
 	"\vKeyAnswered\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x120\n" +
-	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xcb\x03\n" +
+	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xed\x04\n" +
 	"\tSetLimits\x12!\n" +
 	"\fredis_budget\x18\x01 \x01(\x04R\vredisBudget\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1f\n" +
@@ -18744,7 +18888,17 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0eitem_bytes_max\x18\xa0\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
 	"\x0ferase_within_us\x18\xa1\x01 \x01(\x04R\reraseWithinUs\x12.\n" +
 	"\x06tuning\x18\xaa\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x129\n" +
-	"\ffirst_tuning\x18\xab\x01 \x01(\v2\x15.baton.wire.v1.TuningR\vfirstTuning\"\xbb\x02\n" +
+	"\ffirst_tuning\x18\xab\x01 \x01(\v2\x15.baton.wire.v1.TuningR\vfirstTuning\x123\n" +
+	"\x06access\x18\xac\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\x12>\n" +
+	"\ffirst_access\x18\xad\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\vfirstAccess\x12+\n" +
+	"\x05maker\x18\xae\x01 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\">\n" +
+	"\vAccessRules\x12/\n" +
+	"\x05rules\x18\x01 \x03(\v2\x19.baton.wire.v1.AccessRuleR\x05rules\"L\n" +
+	"\n" +
+	"AccessRule\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\x12\x14\n" +
+	"\x05maker\x18\x03 \x01(\tR\x05maker\"\xbb\x02\n" +
 	"\x06Tuning\x12#\n" +
 	"\rtarget_voters\x18\x01 \x01(\rR\ftargetVoters\x121\n" +
 	"\x15replace_dead_after_us\x18\x02 \x01(\x03R\x12replaceDeadAfterUs\x12$\n" +
@@ -18964,12 +19118,13 @@ const file_wire_log_proto_rawDesc = "" +
 	"state_hash\x18\x04 \x01(\x06R\tstateHash\"i\n" +
 	"\bSetTrust\x12*\n" +
 	"\x05trust\x18\x01 \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x121\n" +
-	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"\x85\x01\n" +
+	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"\xb9\x01\n" +
 	"\aLockOut\x12-\n" +
 	"\x04keys\x18\x01 \x01(\v2\x19.baton.wire.v1.RotateKeysR\x04keys\x12\x1f\n" +
 	"\vkept_tokens\x18\x02 \x03(\fR\n" +
 	"keptTokens\x12*\n" +
-	"\x11kept_backup_parts\x18\x03 \x03(\tR\x0fkeptBackupParts\"$\n" +
+	"\x11kept_backup_parts\x18\x03 \x03(\tR\x0fkeptBackupParts\x122\n" +
+	"\x06access\x18\x04 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\"$\n" +
 	"\x0eRevokeAPIToken\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"c\n" +
 	"\x0eLiftRevocation\x12\x18\n" +
@@ -18997,7 +19152,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04last\x18\x03 \x01(\bR\x04last\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\xdb\x05\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\x90\x06\n" +
 	"\n" +
 	"ClusterRow\x12\x1d\n" +
 	"\n" +
@@ -19020,7 +19175,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"wall_clock\x18\xc8\x01 \x01(\v2\x18.baton.wire.v1.WallClockR\twallClock\x12%\n" +
 	"\x0eitem_bytes_max\x18\xdc\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
 	"\x0ferase_within_us\x18\xdd\x01 \x01(\x04R\reraseWithinUs\x12.\n" +
-	"\x06tuning\x18\xde\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\"\xf8\x01\n" +
+	"\x06tuning\x18\xde\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x123\n" +
+	"\x06access\x18\xdf\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\"\xf8\x01\n" +
 	"\tWallClock\x12\x1b\n" +
 	"\toffset_us\x18\x01 \x01(\x03R\boffsetUs\x12\x18\n" +
 	"\aseveral\x18\x02 \x01(\bR\aseveral\x12\x1b\n" +
@@ -19319,7 +19475,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\x97\x05\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xcb\x05\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
@@ -19335,7 +19491,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0frevocations_sum\x18\b \x01(\x04R\x0erevocationsSum\x12$\n" +
 	"\x0eitem_bytes_max\x18\x14 \x01(\x04R\fitemBytesMax\x12&\n" +
 	"\x0ferase_within_us\x18\x15 \x01(\x04R\reraseWithinUs\x12-\n" +
-	"\x06tuning\x18\x16 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x12\x1f\n" +
+	"\x06tuning\x18\x16 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x122\n" +
+	"\x06access\x18\x17 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\x12\x1f\n" +
 	"\vdisk_budget\x18\t \x01(\x04R\n" +
 	"diskBudget\x12@\n" +
 	"\rbackup_policy\x18Z \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\fbackupPolicy\"x\n" +
@@ -19630,7 +19787,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 201)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 203)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),          // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),            // 1: baton.wire.v1.TimerKind
@@ -19745,111 +19902,113 @@ var file_wire_log_proto_goTypes = []any{
 	(*KeyWriter)(nil),         // 110: baton.wire.v1.KeyWriter
 	(*KeyAnswered)(nil),       // 111: baton.wire.v1.KeyAnswered
 	(*SetLimits)(nil),         // 112: baton.wire.v1.SetLimits
-	(*Tuning)(nil),            // 113: baton.wire.v1.Tuning
-	(*Quota)(nil),             // 114: baton.wire.v1.Quota
-	(*KeyQuota)(nil),          // 115: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),           // 116: baton.wire.v1.NoteAct
-	(*Revoke)(nil),            // 117: baton.wire.v1.Revoke
-	(*APIToken)(nil),          // 118: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),    // 119: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),             // 120: baton.wire.v1.Maker
-	(*Trust)(nil),             // 121: baton.wire.v1.Trust
-	(*Credential)(nil),        // 122: baton.wire.v1.Credential
-	(*Succession)(nil),        // 123: baton.wire.v1.Succession
-	(*SealedKeys)(nil),        // 124: baton.wire.v1.SealedKeys
-	(*BackupPolicy)(nil),      // 125: baton.wire.v1.BackupPolicy
-	(*BackupMakers)(nil),      // 126: baton.wire.v1.BackupMakers
-	(*BackupPause)(nil),       // 127: baton.wire.v1.BackupPause
-	(*SetBackupPolicy)(nil),   // 128: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),   // 129: baton.wire.v1.ArchiveProgress
-	(*ArchiveManifest)(nil),   // 130: baton.wire.v1.ArchiveManifest
-	(*ArchiveSpan)(nil),       // 131: baton.wire.v1.ArchiveSpan
-	(*ArchiveClock)(nil),      // 132: baton.wire.v1.ArchiveClock
-	(*TimeDoubt)(nil),         // 133: baton.wire.v1.TimeDoubt
-	(*ArchiveInspection)(nil), // 134: baton.wire.v1.ArchiveInspection
-	(*NoteArchive)(nil),       // 135: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),      // 136: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),     // 137: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),      // 138: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),      // 139: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),        // 140: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),          // 141: baton.wire.v1.SetTrust
-	(*LockOut)(nil),           // 142: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),    // 143: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),    // 144: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),     // 145: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),           // 146: baton.wire.v1.NoteRun
-	(*Suspects)(nil),          // 147: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),        // 148: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),        // 149: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),         // 150: baton.wire.v1.WallClock
-	(*TimeJump)(nil),          // 151: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),       // 152: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),         // 153: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),      // 154: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),     // 155: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),         // 156: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),        // 157: baton.wire.v1.Attachment
-	(*CachedReply)(nil),       // 158: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),      // 159: baton.wire.v1.ClientWindow
-	(*Push)(nil),              // 160: baton.wire.v1.Push
-	(*OwnerChange)(nil),       // 161: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),        // 162: baton.wire.v1.SessionRow
-	(*Migration)(nil),         // 163: baton.wire.v1.Migration
-	(*Job)(nil),               // 164: baton.wire.v1.Job
-	(*PauseBucket)(nil),       // 165: baton.wire.v1.PauseBucket
-	(*Closed)(nil),            // 166: baton.wire.v1.Closed
-	(*Revocation)(nil),        // 167: baton.wire.v1.Revocation
-	(*Row)(nil),               // 168: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),    // 169: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),     // 170: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),       // 171: baton.wire.v1.SnapshotEnd
-	(*SlotRange)(nil),         // 172: baton.wire.v1.SlotRange
-	(*Handoff)(nil),           // 173: baton.wire.v1.Handoff
-	(*CellMember)(nil),        // 174: baton.wire.v1.CellMember
-	(*CellList)(nil),          // 175: baton.wire.v1.CellList
-	(*CellRecord)(nil),        // 176: baton.wire.v1.CellRecord
-	(*Settings)(nil),          // 177: baton.wire.v1.Settings
-	(*RevocationRange)(nil),   // 178: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),           // 179: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),      // 180: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),          // 181: baton.wire.v1.CellLink
-	(*MessageRef)(nil),        // 182: baton.wire.v1.MessageRef
-	(*Receipt)(nil),           // 183: baton.wire.v1.Receipt
-	(*Parcel)(nil),            // 184: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),        // 185: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),         // 186: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),         // 187: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),     // 188: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),       // 189: baton.wire.v1.CellVersion
-	(*NewCell)(nil),           // 190: baton.wire.v1.NewCell
-	(*AddCell)(nil),           // 191: baton.wire.v1.AddCell
-	(*SetCellState)(nil),      // 192: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),     // 193: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),        // 194: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),        // 195: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),        // 196: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),       // 197: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),        // 198: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),    // 199: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),         // 200: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),          // 201: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),       // 202: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil),  // 203: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),   // 204: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),    // 205: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),         // 206: baton.wire.v1.FenceCell
-	(*CellReport)(nil),        // 207: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),     // 208: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),     // 209: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),      // 210: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),      // 211: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),           // 212: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),      // 213: baton.wire.v1.Suspects.Run
-	(Code)(0),                 // 214: baton.wire.v1.Code
-	(*Login)(nil),             // 215: baton.wire.v1.Login
-	(*StreamEnd)(nil),         // 216: baton.wire.v1.StreamEnd
-	(Permission)(0),           // 217: baton.wire.v1.Permission
+	(*AccessRules)(nil),       // 113: baton.wire.v1.AccessRules
+	(*AccessRule)(nil),        // 114: baton.wire.v1.AccessRule
+	(*Tuning)(nil),            // 115: baton.wire.v1.Tuning
+	(*Quota)(nil),             // 116: baton.wire.v1.Quota
+	(*KeyQuota)(nil),          // 117: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),           // 118: baton.wire.v1.NoteAct
+	(*Revoke)(nil),            // 119: baton.wire.v1.Revoke
+	(*APIToken)(nil),          // 120: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),    // 121: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),             // 122: baton.wire.v1.Maker
+	(*Trust)(nil),             // 123: baton.wire.v1.Trust
+	(*Credential)(nil),        // 124: baton.wire.v1.Credential
+	(*Succession)(nil),        // 125: baton.wire.v1.Succession
+	(*SealedKeys)(nil),        // 126: baton.wire.v1.SealedKeys
+	(*BackupPolicy)(nil),      // 127: baton.wire.v1.BackupPolicy
+	(*BackupMakers)(nil),      // 128: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),       // 129: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),   // 130: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),   // 131: baton.wire.v1.ArchiveProgress
+	(*ArchiveManifest)(nil),   // 132: baton.wire.v1.ArchiveManifest
+	(*ArchiveSpan)(nil),       // 133: baton.wire.v1.ArchiveSpan
+	(*ArchiveClock)(nil),      // 134: baton.wire.v1.ArchiveClock
+	(*TimeDoubt)(nil),         // 135: baton.wire.v1.TimeDoubt
+	(*ArchiveInspection)(nil), // 136: baton.wire.v1.ArchiveInspection
+	(*NoteArchive)(nil),       // 137: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),      // 138: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),     // 139: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),      // 140: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),      // 141: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),        // 142: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),          // 143: baton.wire.v1.SetTrust
+	(*LockOut)(nil),           // 144: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),    // 145: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),    // 146: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),     // 147: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),           // 148: baton.wire.v1.NoteRun
+	(*Suspects)(nil),          // 149: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),        // 150: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),        // 151: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),         // 152: baton.wire.v1.WallClock
+	(*TimeJump)(nil),          // 153: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),       // 154: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),         // 155: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),      // 156: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),     // 157: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),         // 158: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),        // 159: baton.wire.v1.Attachment
+	(*CachedReply)(nil),       // 160: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),      // 161: baton.wire.v1.ClientWindow
+	(*Push)(nil),              // 162: baton.wire.v1.Push
+	(*OwnerChange)(nil),       // 163: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),        // 164: baton.wire.v1.SessionRow
+	(*Migration)(nil),         // 165: baton.wire.v1.Migration
+	(*Job)(nil),               // 166: baton.wire.v1.Job
+	(*PauseBucket)(nil),       // 167: baton.wire.v1.PauseBucket
+	(*Closed)(nil),            // 168: baton.wire.v1.Closed
+	(*Revocation)(nil),        // 169: baton.wire.v1.Revocation
+	(*Row)(nil),               // 170: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),    // 171: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),     // 172: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),       // 173: baton.wire.v1.SnapshotEnd
+	(*SlotRange)(nil),         // 174: baton.wire.v1.SlotRange
+	(*Handoff)(nil),           // 175: baton.wire.v1.Handoff
+	(*CellMember)(nil),        // 176: baton.wire.v1.CellMember
+	(*CellList)(nil),          // 177: baton.wire.v1.CellList
+	(*CellRecord)(nil),        // 178: baton.wire.v1.CellRecord
+	(*Settings)(nil),          // 179: baton.wire.v1.Settings
+	(*RevocationRange)(nil),   // 180: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),           // 181: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),      // 182: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),          // 183: baton.wire.v1.CellLink
+	(*MessageRef)(nil),        // 184: baton.wire.v1.MessageRef
+	(*Receipt)(nil),           // 185: baton.wire.v1.Receipt
+	(*Parcel)(nil),            // 186: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),        // 187: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),         // 188: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),         // 189: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),     // 190: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),       // 191: baton.wire.v1.CellVersion
+	(*NewCell)(nil),           // 192: baton.wire.v1.NewCell
+	(*AddCell)(nil),           // 193: baton.wire.v1.AddCell
+	(*SetCellState)(nil),      // 194: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),     // 195: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),        // 196: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),        // 197: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),        // 198: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),       // 199: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),        // 200: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),    // 201: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),         // 202: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),          // 203: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),       // 204: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil),  // 205: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),   // 206: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),    // 207: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),         // 208: baton.wire.v1.FenceCell
+	(*CellReport)(nil),        // 209: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),     // 210: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),     // 211: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),      // 212: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),      // 213: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),           // 214: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),      // 215: baton.wire.v1.Suspects.Run
+	(Code)(0),                 // 216: baton.wire.v1.Code
+	(*Login)(nil),             // 217: baton.wire.v1.Login
+	(*StreamEnd)(nil),         // 218: baton.wire.v1.StreamEnd
+	(Permission)(0),           // 219: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -19883,43 +20042,43 @@ var file_wire_log_proto_depIdxs = []int32{
 	100, // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
 	101, // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
 	102, // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	128, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	135, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	130, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	137, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
 	77,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
 	103, // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	112, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	116, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	148, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	146, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	117, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	144, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	145, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	118, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	150, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	148, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	119, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	146, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	147, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	85,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
 	93,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	119, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	143, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	191, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	192, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	193, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	194, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	195, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	196, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	197, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	198, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	199, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	200, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	201, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	202, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	203, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	204, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	205, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	206, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	208, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	209, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	121, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	145, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	193, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	194, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	195, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	196, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	197, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	198, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	199, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	200, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	201, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	202, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	203, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	204, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	205, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	206, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	207, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	208, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	210, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	211, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	75,  // 64: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
 	86,  // 65: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	188, // 66: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	187, // 67: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	190, // 66: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	189, // 67: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
 	87,  // 68: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
 	89,  // 69: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	70,  // 70: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
@@ -19927,30 +20086,30 @@ var file_wire_log_proto_depIdxs = []int32{
 	71,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
 	72,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	74,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	141, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	210, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	211, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	143, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	212, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	213, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
 	69,  // 78: baton.wire.v1.Command.renew_session:type_name -> baton.wire.v1.RenewSession
-	214, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	216, // 79: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 80: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	162, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	163, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	164, // 81: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	165, // 82: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 83: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 84: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	164, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	166, // 85: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	106, // 86: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	183, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	185, // 87: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 88: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 89: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	214, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	216, // 90: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 91: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	190, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	192, // 92: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 93: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 94: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 95: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 96: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 97: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	215, // 98: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	217, // 98: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 99: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 100: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 101: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
@@ -19958,7 +20117,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	55,  // 103: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 104: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 105: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	214, // 106: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	216, // 106: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 107: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	42,  // 108: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	43,  // 109: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -19976,8 +20135,8 @@ var file_wire_log_proto_depIdxs = []int32{
 	39,  // 121: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
 	55,  // 122: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
 	51,  // 123: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	214, // 124: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	214, // 125: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	216, // 124: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	216, // 125: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
 	48,  // 126: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
 	49,  // 127: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
 	1,   // 128: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
@@ -19994,7 +20153,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	57,  // 139: baton.wire.v1.TimerState.stream:type_name -> baton.wire.v1.StreamRecord
 	38,  // 140: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
 	58,  // 141: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	216, // 142: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
+	218, // 142: baton.wire.v1.StreamRecord.end:type_name -> baton.wire.v1.StreamEnd
 	38,  // 143: baton.wire.v1.FailedWork.error:type_name -> baton.wire.v1.Reply
 	51,  // 144: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
 	12,  // 145: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
@@ -20015,7 +20174,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	53,  // 160: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
 	33,  // 161: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
 	41,  // 162: baton.wire.v1.RestorePage.listing:type_name -> baton.wire.v1.Listing
-	167, // 163: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	169, // 163: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
 	39,  // 164: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
 	18,  // 165: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
 	95,  // 166: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
@@ -20042,159 +20201,166 @@ var file_wire_log_proto_depIdxs = []int32{
 	5,   // 187: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	94,  // 188: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	5,   // 189: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	214, // 190: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	120, // 191: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	216, // 190: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	122, // 191: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
 	104, // 192: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	8,   // 193: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	214, // 194: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	216, // 194: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	105, // 195: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	105, // 196: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
 	109, // 197: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
 	111, // 198: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
 	106, // 199: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	114, // 200: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	114, // 201: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	115, // 202: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	113, // 203: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	113, // 204: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
-	9,   // 205: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	217, // 206: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	114, // 207: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	118, // 208: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	120, // 209: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	122, // 210: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	123, // 211: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	124, // 212: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	126, // 213: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	127, // 214: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	125, // 215: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	120, // 216: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	130, // 217: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	136, // 218: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	136, // 219: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	131, // 220: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	132, // 221: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	133, // 222: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	133, // 223: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	131, // 224: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	136, // 225: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	136, // 226: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	130, // 227: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	134, // 228: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	138, // 229: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	139, // 230: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	140, // 231: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	121, // 232: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	142, // 233: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	99,  // 234: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 235: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	213, // 236: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 237: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	155, // 238: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	152, // 239: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	114, // 240: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	114, // 241: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	150, // 242: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	113, // 243: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	151, // 244: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	154, // 245: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 246: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 247: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 248: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 249: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	158, // 250: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 251: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 252: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	157, // 253: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 254: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	159, // 255: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	160, // 256: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	161, // 257: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	52,  // 258: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	49,  // 259: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 260: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	41,  // 261: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 262: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 263: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 264: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 265: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 266: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	80,  // 267: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 268: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 269: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	94,  // 270: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 271: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	214, // 272: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	165, // 273: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	95,  // 274: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 275: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	214, // 276: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	170, // 277: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	168, // 278: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	115, // 279: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	110, // 280: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	108, // 281: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	107, // 282: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	171, // 283: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 284: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	174, // 285: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	172, // 286: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	173, // 287: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	173, // 288: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	175, // 289: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	172, // 290: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	181, // 291: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	156, // 292: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	177, // 293: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	155, // 294: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	118, // 295: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	121, // 296: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	114, // 297: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	114, // 298: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	115, // 299: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	113, // 300: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	125, // 301: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	167, // 302: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	176, // 303: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	201, // 304: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	180, // 305: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	182, // 306: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	183, // 307: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	214, // 308: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	47,  // 309: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	47,  // 310: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	167, // 311: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 312: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	168, // 313: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	168, // 314: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	173, // 315: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 316: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 317: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	176, // 318: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	178, // 319: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	173, // 320: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 321: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 322: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	189, // 323: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	184, // 324: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	185, // 325: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	168, // 326: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	167, // 327: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	186, // 328: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	173, // 329: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 330: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	173, // 331: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	47,  // 332: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	183, // 333: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	176, // 334: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	181, // 335: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	207, // 336: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	176, // 337: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	338, // [338:338] is the sub-list for method output_type
-	338, // [338:338] is the sub-list for method input_type
-	338, // [338:338] is the sub-list for extension type_name
-	338, // [338:338] is the sub-list for extension extendee
-	0,   // [0:338] is the sub-list for field type_name
+	116, // 200: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	116, // 201: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	117, // 202: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	115, // 203: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
+	115, // 204: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
+	113, // 205: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
+	113, // 206: baton.wire.v1.SetLimits.first_access:type_name -> baton.wire.v1.AccessRules
+	122, // 207: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
+	114, // 208: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
+	9,   // 209: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	219, // 210: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	116, // 211: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	120, // 212: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	122, // 213: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	124, // 214: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	125, // 215: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	126, // 216: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	128, // 217: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	129, // 218: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	127, // 219: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	122, // 220: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	132, // 221: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	138, // 222: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	138, // 223: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	133, // 224: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	134, // 225: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	135, // 226: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	135, // 227: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	133, // 228: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	138, // 229: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	138, // 230: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	132, // 231: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	136, // 232: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	140, // 233: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	141, // 234: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	142, // 235: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	123, // 236: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	144, // 237: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	99,  // 238: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	113, // 239: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
+	18,  // 240: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	215, // 241: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 242: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	157, // 243: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	154, // 244: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	116, // 245: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	116, // 246: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	152, // 247: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	115, // 248: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	113, // 249: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
+	153, // 250: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	156, // 251: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 252: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 253: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 254: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 255: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	160, // 256: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 257: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 258: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	159, // 259: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 260: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	161, // 261: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	162, // 262: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	163, // 263: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	52,  // 264: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	49,  // 265: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 266: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	41,  // 267: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 268: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 269: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 270: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 271: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 272: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	80,  // 273: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 274: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 275: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	94,  // 276: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 277: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	216, // 278: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	167, // 279: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	95,  // 280: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 281: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	216, // 282: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	172, // 283: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	170, // 284: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	117, // 285: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	110, // 286: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	108, // 287: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	107, // 288: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	173, // 289: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 290: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	176, // 291: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	174, // 292: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	175, // 293: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	175, // 294: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	177, // 295: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	174, // 296: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	183, // 297: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	158, // 298: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	179, // 299: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	157, // 300: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	120, // 301: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	123, // 302: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	116, // 303: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	116, // 304: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	117, // 305: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	115, // 306: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	113, // 307: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
+	127, // 308: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	169, // 309: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	178, // 310: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	203, // 311: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	182, // 312: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	184, // 313: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	185, // 314: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	216, // 315: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	47,  // 316: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	47,  // 317: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	169, // 318: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 319: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	170, // 320: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	170, // 321: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	175, // 322: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 323: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 324: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	178, // 325: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	180, // 326: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	175, // 327: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 328: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 329: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	191, // 330: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	186, // 331: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	187, // 332: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	170, // 333: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	169, // 334: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	188, // 335: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	175, // 336: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 337: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 338: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	47,  // 339: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	185, // 340: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	178, // 341: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	183, // 342: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	209, // 343: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	178, // 344: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	345, // [345:345] is the sub-list for method output_type
+	345, // [345:345] is the sub-list for method input_type
+	345, // [345:345] is the sub-list for extension type_name
+	345, // [345:345] is the sub-list for extension extendee
+	0,   // [0:345] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -20291,8 +20457,8 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[100].OneofWrappers = []any{}
-	file_wire_log_proto_msgTypes[122].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[102].OneofWrappers = []any{}
+	file_wire_log_proto_msgTypes[124].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
@@ -20302,12 +20468,12 @@ func file_wire_log_proto_init() {
 		(*NoteArchive_BaseWanted)(nil),
 		(*NoteArchive_FollowClocks)(nil),
 	}
-	file_wire_log_proto_msgTypes[124].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[126].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[156].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[158].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -20322,7 +20488,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   201,
+			NumMessages:   203,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

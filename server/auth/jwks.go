@@ -44,7 +44,7 @@ func fetchJWKS(ctx context.Context, client *http.Client, url string) (*jwks, err
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		return nil, err
+		return nil, errors.Unwrap(err) // the *url.Error quotes the query
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {

@@ -23,13 +23,12 @@ import (
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 )
 
 // JWT configures which JSON Web Tokens name a user. Such a user opens a session only by a login, if the AuthorizeOpen of the
-// session's type allows that.
+// session's type allows that. You need it only within a hook of your own: otherwise use the cluster's setting auth.
 type JWT struct {
-	// Keys is a PEM file with public keys or certificates, or the URL of a JSON Web Key Set.
+	// Keys is public keys or certificates in PEM format, a file with these, or the URL of a JSON Web Key Set.
 	// A file is read again when it changes. A set is fetched again after the max-age of its
 	// Cache-Control header, from five seconds to an hour, and when no key of it verifies a token.
 	Keys string
@@ -54,7 +53,7 @@ var methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES
 // Authorize returns a server.Config.Authorize that checks tokens. A client's identity has the
 // name in UserClaim, the claim iat as IssuedAt, and all claims as Claims. It expires 30 seconds after the claim exp, which
 // allows for the skew of clocks; the client then needs a new token. The key set is kept up to date until ctx ends.
-func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRequest) (handlers.Identity, error), error) {
+func (j JWT) Authorize(ctx context.Context) (func(context.Context, Request) (handlers.Identity, error), error) {
 	verify, err := j.openKeys(ctx)
 	if err != nil {
 		return nil, err
@@ -67,7 +66,7 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		options = append(options, jwt.WithAudience(j.Audience))
 	}
 	options = slices.Clip(options)
-	return func(ctx context.Context, r server.AuthRequest) (handlers.Identity, error) {
+	return func(ctx context.Context, r Request) (handlers.Identity, error) {
 		if len(r.Credentials) == 0 {
 			return handlers.Identity{}, notAuthorised("log in first: a JSON Web Token is needed to open a session")
 		}
@@ -102,7 +101,7 @@ type claims struct {
 }
 
 // parse verifies the token of a request, and fills in c.
-func (c *claims) parse(r server.AuthRequest, keys jwt.Keyfunc, options []jwt.ParserOption) error {
+func (c *claims) parse(r Request, keys jwt.Keyfunc, options []jwt.ParserOption) error {
 	parser := jwt.NewParser(append(options, jwt.WithTimeFunc(requestClock(r)))...)
 	token, err := parser.ParseWithClaims(string(r.Credentials), c, keys)
 	if err == nil {
@@ -138,7 +137,7 @@ func (c *claims) user(claim string) (string, error) {
 
 // requestClock returns a function that returns r.Now, or the current time if
 // r.Now is not set.
-func requestClock(r server.AuthRequest) func() time.Time {
+func requestClock(r Request) func() time.Time {
 	if r.Now.IsZero() {
 		return time.Now
 	}
@@ -150,17 +149,23 @@ func notAuthorised(format string, args ...any) error {
 }
 
 // verifier calls parse with the keys for the token of r, and returns its error. It may call parse again with newer keys.
-type verifier func(ctx context.Context, r server.AuthRequest, parse func(jwt.Keyfunc) error) error
+type verifier func(ctx context.Context, r Request, parse func(jwt.Keyfunc) error) error
 
-// openKeys returns a verifier with the keys in the file, or at the URL, that j.Keys names.
+// openKeys returns a verifier for j.Keys.
 func (j JWT) openKeys(ctx context.Context) (verifier, error) {
 	log := j.Log
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
+	if strings.Contains(j.Keys, "-----BEGIN") {
+		set, err := parseKeys([]byte(j.Keys))
+		return func(_ context.Context, _ Request, parse func(jwt.Keyfunc) error) error {
+			return parse(func(*jwt.Token) (any, error) { return set, nil })
+		}, err
+	}
 	if !strings.HasPrefix(j.Keys, "https://") && !strings.HasPrefix(j.Keys, "http://") {
 		file, err := livefile.Open(func() (jwt.VerificationKeySet, error) { return readKeys(j.Keys) }, log, j.Keys)
-		return func(_ context.Context, _ server.AuthRequest, parse func(jwt.Keyfunc) error) error {
+		return func(_ context.Context, _ Request, parse func(jwt.Keyfunc) error) error {
 			return parse(func(*jwt.Token) (any, error) { return file.Get(), nil })
 		}, err
 	}
@@ -170,10 +175,14 @@ func (j JWT) openKeys(ctx context.Context) (verifier, error) {
 
 // readKeys reads the public keys in a PEM file.
 func readKeys(file string) (set jwt.VerificationKeySet, err error) {
-	rest, err := os.ReadFile(file)
+	text, err := os.ReadFile(file)
 	if err != nil {
 		return set, wire.Errorf(wire.Code_BAD_REQUEST, "the token verification keys cannot be read: %w", err)
 	}
+	return parseKeys(text)
+}
+
+func parseKeys(rest []byte) (set jwt.VerificationKeySet, _ error) {
 	for {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
@@ -181,16 +190,12 @@ func readKeys(file string) (set jwt.VerificationKeySet, err error) {
 		}
 		key, err := publicKey(block)
 		if err != nil {
-			return set, wire.Errorf(wire.Code_BAD_REQUEST, "%s: %w", file, err)
+			return set, wire.Errorf(wire.Code_BAD_REQUEST, "the token verification keys cannot be used: %w", err)
 		}
 		set.Keys = append(set.Keys, key)
 	}
 	if len(set.Keys) == 0 {
-		return set, wire.Errorf(
-			wire.Code_BAD_REQUEST,
-			"%s has no public key: it must be a PEM file with blocks like -----BEGIN PUBLIC KEY-----",
-			file,
-		)
+		return set, wire.Errorf(wire.Code_BAD_REQUEST, "the token verification keys need a PEM block like -----BEGIN PUBLIC KEY-----")
 	}
 	return set, nil
 }

@@ -21,7 +21,6 @@ import (
 
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -79,13 +78,13 @@ func TestTokensByKeyFile(t *testing.T) {
 		"for another program":    {token(t, key, es, set("aud", "other")), wire.Code_NOT_AUTHORISED},
 		"without a subject":      {token(t, key, es, set("sub", "")), wire.Code_NOT_AUTHORISED},
 	} {
-		who, err := authorize(t.Context(), server.AuthRequest{Resume: true, Credentials: []byte(c.token)})
+		who, err := authorize(t.Context(), Request{Resume: true, Credentials: []byte(c.token)})
 		if wire.CodeOf(err) != c.want || err == nil && who.Name != "ada" {
 			t.Errorf("a token that is %s: %+v, %v", what, who, err)
 		}
 	}
 	// What has ended is decided by the time that the node passes on, not by its own clock.
-	late := server.AuthRequest{Resume: true, Credentials: []byte(token(t, key, es, nil)), Now: time.Now().Add(2 * time.Hour)}
+	late := Request{Resume: true, Credentials: []byte(token(t, key, es, nil)), Now: time.Now().Add(2 * time.Hour)}
 	if _, err := authorize(t.Context(), late); wire.CodeOf(err) != wire.Code_TOKEN_EXPIRED {
 		t.Errorf("two hours later: %v", err)
 	}
@@ -97,7 +96,7 @@ func TestTokensByKeyFile(t *testing.T) {
 		for signer, want := range map[*ecdsa.PrivateKey]wire.Code{key: wire.Code_NOT_AUTHORISED, next: wire.Code_OK} {
 			_, err := authorize(
 				t.Context(),
-				server.AuthRequest{Resume: true, Credentials: []byte(token(t, signer, es, nil))},
+				Request{Resume: true, Credentials: []byte(token(t, signer, es, nil))},
 			)
 			if wire.CodeOf(err) != want {
 				t.Errorf("after the rotation: %v, want %v", err, want)
@@ -118,7 +117,7 @@ func TestNoKeySet(t *testing.T) {
 	issuer.Close()
 	authorize, err := JWT{Keys: issuer.URL}.Authorize(t.Context())
 	rig.Must(t, err)
-	_, err = authorize(t.Context(), server.AuthRequest{Resume: true, Credentials: []byte(token(t, newKey(t), jwt.SigningMethodES256, nil))})
+	_, err = authorize(t.Context(), Request{Resume: true, Credentials: []byte(token(t, newKey(t), jwt.SigningMethodES256, nil))})
 	if wire.CodeOf(err) != wire.Code_UNAVAILABLE {
 		t.Errorf("%v", err)
 	}
@@ -132,7 +131,7 @@ func jwk(t *testing.T, id string, k *ecdsa.PrivateKey) string {
 }
 
 // withKeyFile returns j's check for tokens that are signed with key.
-func withKeyFile(t *testing.T, j JWT, key *ecdsa.PrivateKey) func(context.Context, server.AuthRequest) (handlers.Identity, error) {
+func withKeyFile(t *testing.T, j JWT, key *ecdsa.PrivateKey) func(context.Context, Request) (handlers.Identity, error) {
 	der, err := x509.MarshalPKIXPublicKey(key.Public())
 	rig.Must(t, err)
 	j.Keys = filepath.Join(t.TempDir(), "keys.pem")
@@ -148,7 +147,7 @@ func TestTokenOpensNoSession(t *testing.T) {
 	authorize := withKeyFile(t, JWT{}, key)
 	for _, claim := range []any{nil, "*", "lobby", "{generated}", []string{"lobby", "user-{sub}"}} {
 		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, m jwt.MapClaims) { m["baton_sessions"] = claim })
-		for _, r := range []server.AuthRequest{
+		for _, r := range []Request{
 			{Session: "lobby"},
 			{Session: "user-ada"},
 			{Session: wire.GeneratedID([]byte("nonce")), GeneratedID: true},
@@ -174,7 +173,7 @@ func TestReturningClient(t *testing.T) {
 		m["iat"] = issued.Unix()
 		m["exp"] = end.Unix()
 	})
-	r := server.AuthRequest{Credentials: []byte(text), Resume: true}
+	r := Request{Credentials: []byte(text), Resume: true}
 	authorize := withKeyFile(t, JWT{}, key)
 	id, err := authorize(t.Context(), r)
 	if err != nil || !id.IssuedAt.Equal(issued) || !id.Expires.Equal(end.Add(clockSkew)) {
@@ -199,7 +198,7 @@ func TestUserClaim(t *testing.T) {
 			c["https://example.com/uid"] = value
 			c["roles"] = []string{"editor"}
 		})
-		id, err := authorize(t.Context(), server.AuthRequest{Credentials: []byte(text), Resume: true})
+		id, err := authorize(t.Context(), Request{Credentials: []byte(text), Resume: true})
 		if want == "" && wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
 			t.Errorf("the claim %v: %+v, %v", value, id, err)
 		}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,7 +17,6 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 )
 
 const (
@@ -39,6 +39,7 @@ var (
 type keySet struct {
 	ctx    context.Context // ends all fetches
 	url    string
+	name   string // url for the log: without its query, which may be a secret
 	client *http.Client
 	log    *slog.Logger
 
@@ -65,10 +66,11 @@ func openKeySet(ctx context.Context, address string, client *http.Client, log *s
 		ctx: ctx, url: address, client: client, log: log,
 		fetching: make(chan struct{}, 1), fetched: make(chan struct{}, 1), unknown: map[uint64]time.Time{},
 	}
+	s.name, _, _ = strings.Cut(address, "?")
 	s.last.Store(&fetchResult{jwks: &jwks{}})
 	_ = s.reload() // a node starts also while the issuer is down
 	go s.refresh()
-	livefile.Register(s, address, (*keySet).reload)
+	livefile.Register(s, s.name, (*keySet).reload)
 	return s, nil
 }
 
@@ -90,8 +92,11 @@ func (s *keySet) refresh() {
 	}
 }
 
-// reload fetches the set now.
+// reload fetches the set now, unless it is no longer in use.
 func (s *keySet) reload() error {
+	if s.ctx.Err() != nil {
+		return nil
+	}
 	s.fetching <- struct{}{}
 	defer func() { <-s.fetching }()
 	return s.fetch()
@@ -104,12 +109,12 @@ func (s *keySet) fetch() error {
 	set, err := fetchJWKS(s.ctx, s.client, s.url)
 	if err != nil {
 		result.failed = true
-		s.log.Error("the key set cannot be fetched; its former keys stay in use", "url", s.url, "err", err)
+		s.log.Error("the key set cannot be fetched; its former keys stay in use", "url", s.name, "err", err)
 	} else {
 		result.jwks = set
 	}
 	if result.unusable > previous.unusable {
-		s.log.Info("the key set has keys that cannot verify tokens", "url", s.url, "usable", len(result.keys), "unusable", result.unusable)
+		s.log.Info("the key set has keys that cannot verify tokens", "url", s.name, "usable", len(result.keys), "unusable", result.unusable)
 	}
 	s.last.Store(result)
 	select {
@@ -144,7 +149,7 @@ func (s *keySet) refetch(ctx context.Context, since time.Time, wait bool) error 
 
 // verify is a verifier. If the signature does not fit the key with the token's id, the issuer may have replaced that key.
 // Only a set that was fetched after the token had arrived tells that from a forgery.
-func (s *keySet) verify(ctx context.Context, r server.AuthRequest, parse func(jwt.Keyfunc) error) error {
+func (s *keySet) verify(ctx context.Context, r Request, parse func(jwt.Keyfunc) error) error {
 	arrived := time.Now()
 	hasKeys := false // otherwise the token has failed before its signature was checked
 	keys := func(t *jwt.Token) (any, error) {
@@ -172,7 +177,7 @@ func (s *keySet) verify(ctx context.Context, r server.AuthRequest, parse func(jw
 
 // isReturning reports whether a client returns with a token that is no newer than its last one. The key of a renewed token
 // may be as new as that of a new client.
-func isReturning(r server.AuthRequest, t *jwt.Token) bool {
+func isReturning(r Request, t *jwt.Token) bool {
 	if r.Previous == nil {
 		return false
 	}

@@ -16,7 +16,6 @@ import (
 
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -77,7 +76,7 @@ func (i *issuer) countFetches(fn func()) int {
 // expect checks the result for a token that key has signed under an id.
 func (i *issuer) expect(when, id string, key *ecdsa.PrivateKey, want wire.Code) {
 	i.t.Helper()
-	r := server.AuthRequest{
+	r := Request{
 		Credentials: []byte(token(i.t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id })),
 	}
 	err := i.set.verify(i.t.Context(), r, func(keys jwt.Keyfunc) error { return new(claims).parse(r, keys, nil) })
@@ -124,7 +123,7 @@ func TestRenewedTokenWaitsForItsKey(t *testing.T) {
 				h["kid"] = "unknown"
 				m["iat"] = issued.Unix()
 			})
-			r := server.AuthRequest{Credentials: []byte(text), Previous: previous}
+			r := Request{Credentials: []byte(text), Previous: previous}
 			err := i.set.verify(t.Context(), r, func(keys jwt.Keyfunc) error { return new(claims).parse(r, keys, nil) })
 			if err = refusalOf(err); wire.CodeOf(err) != want {
 				t.Errorf("a token of %v: %v, want %v", issued, err, want)

@@ -157,7 +157,7 @@ func (r *Reader) Settings() *wire.Settings {
 		Keys: c.Keys, ApiTokens: r.APITokens(), RedisBudget: c.RedisBudget, DiskBudget: c.DiskBudget, LeaseUs: c.LeaseUs,
 		IdentityQuota: c.IdentityQuota, AddressQuota: c.AddressQuota, KeyQuotas: keyQuotas, RevocationsSum: r.revocationsSum(),
 		ItemBytesMax: c.ItemBytesMax, EraseWithinUs: c.EraseWithinUs, Trust: r.Trust(), BackupPolicy: r.BackupPolicy(),
-		Tuning: c.Tuning,
+		Tuning: c.Tuning, Access: c.Access,
 	}
 }
 

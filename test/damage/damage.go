@@ -37,7 +37,6 @@ var Files = []File{
 	{Name: "identity", pattern: "node.json"},
 	{Name: "cluster record", pattern: "cluster.json"},
 	{Name: "place", pattern: "place.json"},
-	{Name: "limits", pattern: "limits.json"},
 	{Name: "data directory", pattern: "."},
 }
 

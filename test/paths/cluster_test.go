@@ -67,7 +67,7 @@ func startCluster(t *testing.T, all bool) *cluster {
 	c.EnableWeb()
 	c.KeepPlacement()
 	c.SetProfile("wan") // a busy machine must not look like a lost node
-	c.AddFlags("--set", "user-rate=64KiB", "--trusted-proxies", localcluster.Host, "--log-level", "info")
+	c.AddFlags("--set", "user-rate=64KiB", "--set", "trusted-proxies="+localcluster.Host, "--log-level", "info")
 	rig.Must(t, c.startNodes(ctx))
 	if all {
 		rig.Must(t, c.Balance(ctx))

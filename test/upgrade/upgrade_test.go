@@ -230,7 +230,7 @@ func digestFiles(t *testing.T, dir string) map[string][32]byte {
 }
 
 // newCluster starts three nodes of a build, which end with the test.
-func newCluster(ctx context.Context, t *testing.T, build string) *cluster {
+func newCluster(ctx context.Context, t *testing.T, build string, flags ...string) *cluster {
 	c := &cluster{t: t, ctx: ctx, link: filepath.Join(t.TempDir(), "baton")}
 	c.use(build)
 	var err error
@@ -243,6 +243,10 @@ func newCluster(ctx context.Context, t *testing.T, build string) *cluster {
 		}
 		c.Close()
 	})
+	for _, n := range c.Nodes { // the refused release lacks that setting
+		n.Args = slices.DeleteFunc(n.Args, func(arg string) bool { return arg == localcluster.AdmitAnyone })
+	}
+	c.AddFlags(flags...)
 	rig.Must(t, c.Run(ctx))
 	return c
 }
@@ -281,7 +285,7 @@ func (c *cluster) checkRefusedJoin(text, build string) {
 	rig.Must(c.t, err)
 	c.wantRefusal(text, build, "start", "--name", "joiner", "--data", c.t.TempDir(), "--pki", c.PKI,
 		"--user-addr", localcluster.HostPort(ports[0].User), "--mgmt-addr", localcluster.HostPort(ports[0].Mgmt),
-		"--join", strings.Join(c.MgmtAddrs(), ","), "--profile", "local", "--auth", "anyone")
+		"--join", strings.Join(c.MgmtAddrs(), ","), "--profile", "local")
 	st, err := c.Status(c.ctx)
 	if err != nil || len(st.Nodes) != localcluster.Size {
 		c.t.Errorf("the cluster has the nodes %+v: %v", st.Nodes, err)
@@ -293,7 +297,7 @@ func TestUpgrade(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	load, ctx := errgroup.WithContext(ctx)
-	c := newCluster(ctx, t, current)
+	c := newCluster(ctx, t, current, localcluster.AdmitAnyone)
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
 	rig.Must(t, err)
 	defer client.Close()

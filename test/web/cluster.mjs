@@ -38,7 +38,7 @@ export async function freePort() {
 
 export class Cluster {
   /** Starts a cluster. Clients reach it through network, if there is one; args are for all nodes. */
-  static async start(size = 3, { network, args = ['--auth', 'anyone'] } = {}) {
+  static async start(size = 3, { network, args = ['--set', 'auth=anyone'] } = {}) {
     const c = new Cluster()
     c.args = args
     c.dir = mkdtempSync(join(tmpdir(), 'baton-web-'))

@@ -41,7 +41,7 @@ async function startNodes(checkout) {
   const nodes = names.map(name => {
     const command = `netns exec ${name} ${bin} start --name ${name} --data ${dir}/${name} --profile lan
       --user-addr ${hostOf(name)}:7400 --mgmt-addr ${hostOf(name)}:7401 --join ${env.BATON_ADDR} --bootstrap-expect 3
-      --auth anyone --web --web-origin *`
+      --set auth=anyone --web --set web-origins=*`
     return spawn('ip', command.split(/\s+/), { env, stdio: 'ignore', detached: true })
   })
   await baton('status --wait-healthy 60s')

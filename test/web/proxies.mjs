@@ -144,7 +144,7 @@ site.origin = `http://localhost:${site.address().port}`
 
 const browser = await launch('chromium'),
   readers = []
-const cluster = await Cluster.start(3, { args: ['--web-origin', site.origin] })
+const cluster = await Cluster.start(3, { args: ['--set', 'web-origins=' + site.origin] })
 const late = sleep(limitSeconds * 1000).then(() => {
   throw new Error(`no result within ${limitSeconds} s`)
 })

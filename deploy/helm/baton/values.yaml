@@ -22,11 +22,16 @@ requireZones: false
 # replace-dead-after: change it afterwards with `baton settings set`.
 forgetAfter: 1m
 
+# The settings of a new cluster, such as {auth: "https://login.example.com/jwks.json", auth-audience: shop}.
+# An upgrade replaces no setting, whichever value has given it. Use `baton settings set` in a pod, and
+# then write the same value here.
+settings: {}
+
 # The Secret with ca.crt, ca.key and cluster.key. Default: RELEASE-pki.
 pkiSecret: ""
 
 # The total size of the Redis keys. Keep it at half of the memory limit at most.
-# Change it here: a pod that starts overrides `baton settings set`. The disk budget is a quarter of a volume.
+# Change it afterwards with `baton settings set`. The disk budget is a quarter of a volume.
 redisBudget: 512MiB
 resources:
   requests: { cpu: "1", memory: 1Gi }
@@ -38,7 +43,7 @@ storage:
 # Browsers, the HTTP API and apps, through the Service RELEASE-web.
 web:
   enabled: true
-  origins: [] # pages that may connect, such as https://app.example.com
+  origins: [] # the first value of the setting web-origins, such as https://app.example.com
   tlsSecret: "" # a Secret of type kubernetes.io/tls; without it, end TLS in your Ingress
   service:
     type: ClusterIP
@@ -68,7 +73,7 @@ readinessDelaySeconds: 30
 # A node that stops moves its sessions away, and lets its tasks finish.
 terminationGracePeriodSeconds: 120
 
-extraArgs: [] # further flags of `baton start`, such as --log-level=info or --set=sleep-after=5m
+extraArgs: [] # further flags of `baton start`, such as --log-level=info
 env: []
 envFrom: []
 extraVolumes: []

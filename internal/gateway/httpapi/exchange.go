@@ -170,7 +170,7 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 		if !x.api.cfg.AllowOrigin(x.r) {
 			return true, wire.Errorf(
 				wire.Code_PERMISSION_DENIED,
-				"pages of this origin may not use the API: start the node with --web-origin",
+				"pages of this origin may not use the API: add it to the setting web-origins",
 			)
 		}
 		h.Set("Access-Control-Allow-Origin", origin)

@@ -96,7 +96,8 @@ func startCluster(t *testing.T, size int) *cluster {
 	started := testcluster.Start(t, testcluster.Options{Size: size, Mux: c.newMux, Edit: func(i int, cfg *server.Config) {
 		cfg.Authorize = authorize
 		cfg.UserRate = 1024
-		cfg.Web = &server.Web{Origins: []string{allowedOrigin}}
+		cfg.Web = &server.Web{}
+		cfg.Access = map[string]string{"web-origins": allowedOrigin}
 		cfg.Disk = &c.disks[i]
 	}})
 	c.nodes = started.Nodes

@@ -126,7 +126,7 @@ func TestRequestsOfHTTP2HaveASum(t *testing.T) {
 // P9: behind a trusted proxy, an unauthenticated client's requests give way to another page. The proxy gets a response
 // for each of them.
 func TestPagesBehindAProxyAreCountedApart(t *testing.T) {
-	n := startSmallNode(t, Config{Proxies: admission.Proxies{netip.MustParsePrefix("127.0.0.0/8")}})
+	n := startSmallNode(t, Config{Proxies: func() admission.Proxies { return admission.Proxies{netip.MustParsePrefix("127.0.0.0/8")} }})
 	var flood []net.Conn
 	for bytes := 0; bytes+2*(connBytes+requestBytes) < smallPoolBytes/8*7; {
 		flood = append(flood, n.send(t, "GET /wait HTTP/1.1\r\nHost: n\r\nX-Forwarded-For: 192.0.2.66\r\n\r\n"))

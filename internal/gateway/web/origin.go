@@ -2,7 +2,6 @@ package web
 
 import (
 	"crypto/tls"
-	"fmt"
 	"net/http"
 	"net/url"
 	"path"
@@ -15,18 +14,6 @@ import (
 // node's own host. For example https://app.example.com, https://*.example.com,
 // or * for all.
 type origins []string
-
-func (o origins) check() error {
-	for _, p := range o {
-		if _, err := path.Match(p, ""); err != nil || p != "*" && p != "null" && !strings.Contains(p, "://") {
-			return fmt.Errorf(
-				"invalid origin pattern %q: write it as the browser sends it, for example https://app.example.com or https://*.example.com",
-				p,
-			)
-		}
-	}
-	return nil
-}
 
 // allowsRequest reports whether the page that sends a request may connect. Requests
 // without an origin come from other programs than browsers, and are allowed: a
@@ -55,14 +42,16 @@ func sameHost(a, b string) bool {
 	return strings.EqualFold(a, b) || httphost.IsLoopback(a) && httphost.IsLoopback(b)
 }
 
-func (g *Gateway) allowOrigin(r *http.Request) bool { return g.origins.allowsRequest(r, g.isOwnHost) }
+func (g *Gateway) allowOrigin(r *http.Request) bool {
+	return origins(g.cfg.Origins()).allowsRequest(r, g.isOwnHost)
+}
 
 // AllowOrigin reports whether the page that sends r may use the node, and logs a refusal. It is true
 // for requests without an origin.
 func (g *Gateway) AllowOrigin(r *http.Request) bool {
 	ok := g.allowOrigin(r)
 	if !ok {
-		g.logRefusedPage(r, "a page may not use this node: allow its origin with --web-origin or Web.Origins")
+		g.logRefusedPage(r, "a page may not use this node: allow its origin in the setting web-origins")
 	}
 	return ok
 }

@@ -32,7 +32,7 @@ func withSocket(ctx context.Context, c net.Conn) context.Context {
 // requestCounter gives each request its client's address, and a holding in the budget. The handler finds that with
 // connlimit.FromContext, and logs it in when it has accepted the credentials.
 type requestCounter struct {
-	proxies admission.Proxies
+	proxies func() admission.Proxies
 	next    http.Handler
 }
 
@@ -49,7 +49,7 @@ func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.http2 != nil {
 		s.http2.startRequest()
 	}
-	client := c.proxies.Client(r)
+	client := c.proxies().Client(r)
 	holding, ok := s.addRequest(r, connlimit.AddressOf(client), evict)
 	if r.ProtoMajor == 2 {
 		s.input.setState(speaksHTTP2)

@@ -53,12 +53,12 @@ type Config struct {
 	Host string
 	// OwnHostOnly refuses the requests for another host than an IP address, localhost or Host.
 	OwnHostOnly bool
-	// Origins lists patterns of the page origins that may connect, besides the
+	// Origins, if set, returns patterns of the page origins that may connect, besides the
 	// node's own host. For example https://app.example.com,
 	// https://*.example.com, or * for all.
-	Origins []string
-	// Proxies are those whose forwarded addresses replace the RemoteAddr of requests.
-	Proxies admission.Proxies
+	Origins func() []string
+	// Proxies, if set, returns those whose forwarded addresses replace the RemoteAddr of requests.
+	Proxies func() admission.Proxies
 	// Page, if set, holds files to serve at /.
 	Page fs.FS
 	// Handlers serves further paths on the TCP port. A key is a path, or a first segment such as
@@ -74,24 +74,25 @@ type Config struct {
 
 // Gateway serves browsers on a node's web port.
 type Gateway struct {
-	cfg     Config
-	origins origins
-	cert    func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	http    *http.Server
-	http2   *http.Server
-	server  *rpcnet.Server
+	cfg    Config
+	cert   func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	http   *http.Server
+	http2  *http.Server
+	server *rpcnet.Server
 
 	workers sync.WaitGroup // every goroutine of the gateway
 	warned  atomic.Int64   // time of the last warning, in Unix nanoseconds: see warnEvery
 }
 
-// New returns a gateway. It fails if the certificate cannot be loaded or an
-// origin pattern is invalid.
+// New returns a gateway. It fails if the certificate cannot be loaded.
 func New(cfg Config) (*Gateway, error) {
-	g := &Gateway{cfg: cfg, origins: cfg.Origins}
-	if err := g.origins.check(); err != nil {
-		return nil, err
+	if cfg.Origins == nil {
+		cfg.Origins = func() []string { return nil }
 	}
+	if cfg.Proxies == nil {
+		cfg.Proxies = func() admission.Proxies { return nil }
+	}
+	g := &Gateway{cfg: cfg}
 	if cfg.CertFile != "" || cfg.KeyFile != "" {
 		var err error
 		if g.cert, err = livefile.OpenCertificate(cfg.CertFile, cfg.KeyFile, cfg.Log); err != nil {
@@ -204,10 +205,10 @@ func (g *Gateway) logRefusedPage(r *http.Request, why string) {
 // refuseNonUpgradeRequest responds to a request that opens no WebSocket, with the reason.
 func (g *Gateway) refuseNonUpgradeRequest(w http.ResponseWriter, r *http.Request) {
 	if !g.allowOrigin(r) {
-		g.logRefusedPage(r, "a page may not connect: allow its origin with --web-origin or Web.Origins")
+		g.logRefusedPage(r, "a page may not connect: allow its origin in the setting web-origins")
 		http.Error(
 			w,
-			"pages of this origin may not connect; start the node with --web-origin "+r.Header.Get("Origin"),
+			"pages of this origin may not connect; the setting web-origins lacks "+r.Header.Get("Origin"),
 			http.StatusForbidden,
 		)
 		return
@@ -231,7 +232,7 @@ func offersSubprotocol(r *http.Request) bool {
 type listener struct {
 	net.Listener
 	server  *rpcnet.Server
-	proxies admission.Proxies
+	proxies func() admission.Proxies
 	hasTLS  bool
 	workers *sync.WaitGroup
 }
@@ -253,7 +254,7 @@ func (l *listener) Accept() (net.Conn, error) {
 func (l *listener) admit(c net.Conn) *socket {
 	remote := c.RemoteAddr().String()
 	from, _ := netip.ParseAddrPort(remote) // no proxy has the zero address
-	s := &socket{Conn: c, workers: l.workers, isProxy: l.proxies.Has(from.Addr()), since: time.Now()}
+	s := &socket{Conn: c, workers: l.workers, isProxy: l.proxies().Has(from.Addr()), since: time.Now()}
 	release, ok := l.server.AdmitGatewayConn(c.RemoteAddr(), s.isProxy)
 	if !ok {
 		return nil

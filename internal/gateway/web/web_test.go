@@ -532,14 +532,6 @@ func TestOrigins(t *testing.T) {
 			t.Errorf("%q at %s with %v: %v", tc.origin, tc.host, tc.allowed, got)
 		}
 	}
-	for _, bad := range []string{"example.com", "https://[", ""} {
-		if (origins{bad}).check() == nil {
-			t.Errorf("the pattern %q is taken", bad)
-		}
-	}
-	if (origins{"*", "null", "https://a.b"}).check() != nil {
-		t.Error("good patterns are refused")
-	}
 }
 
 // TestRefusedPagesAreLogged at the level that nodes show, and not with each attempt.

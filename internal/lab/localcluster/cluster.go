@@ -151,6 +151,9 @@ func (f *Cluster) addNodes(cell string, ports []portPair) error {
 	return nil
 }
 
+// AdmitAnyone is the flag in Node.Args that founds the cluster without authorization.
+const AdmitAnyone = "--set=auth=anyone"
+
 // addNode appends a node that is reached at host, and gives it a certificate and its command line, which ends with flags.
 func (f *Cluster) addNode(n *Node, host string, join, flags []string) error {
 	if _, err := os.Stat(filepath.Join(f.PKI, n.Name+".crt")); errors.Is(err, os.ErrNotExist) {
@@ -161,7 +164,7 @@ func (f *Cluster) addNode(n *Node, host string, join, flags []string) error {
 	n.Log = filepath.Join(f.Dir, n.Name+".log")
 	n.Args = []string{
 		"start", "--name", n.Name, "--data", filepath.Join(f.Dir, n.Name), "--pki", f.PKI,
-		"--join", strings.Join(join, ","), "--profile", "local", "--auth", "anyone",
+		"--join", strings.Join(join, ","), "--profile", "local", AdmitAnyone,
 	}
 	n.Args = append(n.Args, flags...)
 	f.Nodes = append(f.Nodes, n)

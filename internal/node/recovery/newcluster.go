@@ -12,7 +12,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
@@ -123,12 +122,8 @@ func recoverDir(c NewCluster, dry bool, visit func(s *offline.Survivor, recovere
 }
 
 // lastStep is the last part of a restore. If it fails, the whole restore is undone.
-type lastStep struct {
-	// Files names the files that Run creates in the data directory.
-	Files []string
-	// Run gets the state of the new cluster, which it must not keep.
-	Run func(*datadir.DirLock, *store.Store) error
-}
+// It gets the state of the new cluster, which it must not keep.
+type lastStep func(*store.Store) error
 
 // restoreFile does the work of Restore.
 func restoreFile(ctx context.Context, c NewCluster, r io.Reader, last lastStep) error {
@@ -160,7 +155,7 @@ func (c NewCluster) restore(ctx context.Context, last lastStep, fill func(*offli
 	if err != nil {
 		return err
 	}
-	draft, err := c.newDraft(off, last.Files)
+	draft, err := c.newDraft(off)
 	if err != nil {
 		return err
 	}
@@ -179,30 +174,22 @@ func (c NewCluster) restore(ctx context.Context, last lastStep, fill func(*offli
 	}
 	recovery.PausesTTLs = !c.CountTime
 	recovery.PredatesLockOut = c.hasLaterLockOut(st)
-	draft.BeforeFinish = func() error { return cmp.Or(last.Run(lock, st), ctx.Err()) }
+	draft.BeforeFinish = func() error { return cmp.Or(last(st), ctx.Err()) }
 	return off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys)
 }
 
-// newDraft returns the draft of a restore, which has claimed the new certificates, and the named files of the data directory.
-func (c NewCluster) newDraft(off *offline.Dir, files []string) (*offline.Draft, error) {
-	var existing, created []string
-	for _, name := range files {
-		created = append(created, filepath.Join(c.Data, name))
+// newDraft returns the draft of a restore, which has claimed the new certificates.
+func (c NewCluster) newDraft(off *offline.Dir) (*offline.Draft, error) {
+	if !c.InitPKI {
+		return off.NewDraft(c.PKI)
 	}
-	if c.InitPKI {
-		created = append(created, c.PKI)
-	} else {
-		existing = append(existing, c.PKI)
-	}
-	draft, err := off.NewDraft(existing...)
+	draft, err := off.NewDraft()
 	if err != nil {
 		return nil, err
 	}
-	for _, path := range created {
-		if err := draft.Claim(path); err != nil {
-			draft.Close()
-			return nil, err
-		}
+	if err := draft.Claim(c.PKI); err != nil {
+		draft.Close()
+		return nil, err
 	}
 	return draft, nil
 }

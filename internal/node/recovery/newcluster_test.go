@@ -42,7 +42,7 @@ func newCluster(t *testing.T) NewCluster {
 	return NewCluster{Data: data, PKI: filepath.Join(data, "pki"), InitPKI: true, Name: "n1", MgmtAddr: "127.0.0.1:7401"}
 }
 
-var noLastStep = lastStep{Run: func(*datadir.DirLock, *store.Store) error { return nil }}
+func noLastStep(*store.Store) error { return nil }
 
 // restored returns a data directory on which a node could start.
 func restored(t *testing.T) NewCluster {
@@ -57,10 +57,7 @@ func TestFailedRestoreLeavesNothing(t *testing.T) {
 		file []byte
 		last lastStep
 	}
-	failingStep := lastStep{Files: []string{"own.json"}, Run: func(lock *datadir.DirLock, _ *store.Store) error {
-		wantCode(t, lock.WriteFile("own.json", 1), wire.Code_OK)
-		return wire.Errorf(wire.Code_UNAVAILABLE, "no space")
-	}}
+	failingStep := func(*store.Store) error { return wire.Errorf(wire.Code_UNAVAILABLE, "no space") }
 	for _, c := range []struct {
 		name string
 		edit func(*attempt)
@@ -94,12 +91,12 @@ func TestRestorePausesTTLsByDefault(t *testing.T) {
 	for countTime, want := range map[bool]uint64{false: backupTimeUS, true: 0} {
 		c := newCluster(t)
 		c.CountTime = countTime
-		check := lastStep{Run: func(_ *datadir.DirLock, st *store.Store) error {
+		check := func(st *store.Store) error {
 			if got := st.WallClock().GetRestoredUs(); got != want {
 				t.Errorf("with CountTime %t, TTLs are paused at %d, want %d", countTime, got, want)
 			}
 			return nil
-		}}
+		}
 		wantCode(t, restoreFile(t.Context(), c, bytes.NewReader(emptyBackup(t)), check), wire.Code_OK)
 	}
 }

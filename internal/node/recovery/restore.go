@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 
-	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -27,27 +26,11 @@ func Restore(ctx context.Context, c NewCluster, r io.Reader) (SnapshotInfo, erro
 	return info, nil
 }
 
-// lastStepOfRestore returns the step that describes the new cluster in info, and records its limits as if
-// its first node had been configured with them. A different value in that node's configuration then changes them.
+// lastStepOfRestore returns the step that describes the new cluster in info.
 func lastStepOfRestore(info *SnapshotInfo) lastStep {
-	return lastStep{
-		Files: []string{LimitsFile},
-		Run: func(lock *datadir.DirLock, st *store.Store) error {
-			*info = snapshotInfo(st)
-			info.WaitingTasks = st.CountWaits()
-			return lock.WriteFile(LimitsFile, LimitsInForce(st.Reader))
-		},
-	}
-}
-
-// LimitsFile is the file in the data directory that records the limits with which the node last started, keyed by name.
-const LimitsFile = "limits.json"
-
-// LimitsInForce returns those limits of a cluster that a node's configuration can set, keyed as in LimitsFile.
-func LimitsInForce(st *store.Reader) map[string]uint64 {
-	return map[string]uint64{
-		"redis-budget": st.Cluster().GetRedisBudget(),
-		"disk-budget":  st.Cluster().GetDiskBudget(),
-		"lease":        uint64(st.LeaseDuration().Microseconds()),
+	return func(st *store.Store) error {
+		*info = snapshotInfo(st)
+		info.WaitingTasks = st.CountWaits()
+		return nil
 	}
 }

@@ -27,8 +27,9 @@ func (r *Registry) LockOut(ctx context.Context, req admin.LockOutRequest, nodes 
 			return err
 		}
 		out.Replacements = p.replacements
+		p.newAccess = wire.NewAccessRules(req.Set, CallerOf(ctx).ID)
 		if len(p.targets) == 0 {
-			return errNoChange
+			return p.checkRepetition()
 		}
 		o := p.apply()
 		out.Items = o.items
@@ -76,6 +77,7 @@ func (r *Registry) newPlan(t *wire.Trust, nodes []admin.NodeStatus) (p *plan, ge
 	r.cfg.View(func(st *store.Reader) {
 		p.apiTokens, generation = st.APITokens(), st.NextKeyringGeneration()
 		p.backupParts = st.BackupPolicy().Parts()
+		p.access = st.Cluster().GetAccess()
 		p.joinTokens = slices.DeleteFunc(st.JoinTokens(), func(t *wire.JoinToken) bool {
 			return t.GetRevoked() || t.GetExpiresUs() <= st.TimeUS() || len(t.GetUses()) >= int(t.GetNodes())
 		})

@@ -24,12 +24,14 @@ type plan struct {
 	apiTokens   []*wire.APIToken
 	joinTokens  []*wire.JoinToken // those that can still be used
 	backupParts []wire.BackupPart
+	access      *wire.AccessRules
 	nodes       []admin.NodeStatus
 	isValid     func(*wire.Credential) bool
 
 	targets      []*wire.Credential // what the request names, unless it is locked out already
 	replacements []admin.LockOutItem
-	vouched      map[string]bool // the ids of what the request keeps
+	vouched      map[string]bool   // the ids of what the request keeps
+	newAccess    *wire.AccessRules // what the request sets
 }
 
 // tokenID returns the id by which a request may name an API token.
@@ -102,11 +104,16 @@ func (p *plan) vouchFor(name string) error {
 			ids = append(ids, item.ID)
 		}
 	}
+	for _, rule := range p.access.GetRules() {
+		if item := describeRule(rule); item.Name == name || item.ID == name {
+			ids = append(ids, item.ID)
+		}
+	}
 	switch len(ids) {
 	case 0:
 		return wire.Errorf(
 			wire.Code_BAD_REQUEST,
-			"cannot keep %q: no valid machine, operator, API token, backup target or backup key has that name or id, or its key is being locked out",
+			"cannot keep %q: no line of --dry-run has that whole name or id, or its key is being locked out",
 			name,
 		)
 	case 1:
@@ -207,6 +214,7 @@ func (p *plan) apply() outcome {
 	}
 	p.decideTokens(&o)
 	p.decideBackupParts(&o)
+	p.decideAccess(&o)
 	for _, c := range p.trust.Credentials { // only now, because the decisions read these fields
 		if actions[c.Id] != admin.ActionKeep {
 			c.Revoked, c.LockedOut = true, c.LockedOut || actions[c.Id] == admin.ActionLockOut
@@ -258,11 +266,16 @@ func (o outcome) keepsNode(id string) bool {
 	return slices.ContainsFunc(o.kept, func(c *wire.Credential) bool { return c.Worker == id })
 }
 
-// checkDecided fails if the operator has yet to decide about a node.
+// checkDecided fails if the operator has yet to decide about a node or a setting.
 func (o outcome) checkDecided() error {
 	var names, reasons []string
 	for _, item := range o.items {
-		if item.Action == admin.ActionDecide {
+		switch {
+		case item.Action != admin.ActionDecide:
+		case item.Kind == admin.KindSetting:
+			return wire.Errorf(wire.Code_BAD_REQUEST, "nothing was changed, because the keys to lock out may have set %s (%s): "+
+				"add --keep %s if that value is yours, or --set with your value; --dry-run lists all settings", item.Name, item.Why, item.ID)
+		default:
 			names, reasons = append(names, item.Name), append(reasons, item.Name+" ("+item.Why+")")
 		}
 	}

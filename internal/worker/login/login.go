@@ -103,7 +103,7 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 	if g.GetIdentity() == "" {
 		return nil, wire.Errorf(
 			wire.Code_NOT_AUTHORISED,
-			"without a ticket, a client needs credentials that name its user: log in, and check the nodes' --auth",
+			"without a ticket, a client needs credentials that name its user: log in, and check the setting auth",
 		)
 	}
 	if g.LacksClaims() {

@@ -17,5 +17,5 @@ export function createIssuer() {
     const text = `${encode({ alg: 'ES256' })}.${encode({ sub: user, aud: 'bench', iat: now, exp: now + 3600 })}`
     return `${text}.${sign('sha256', Buffer.from(text), { key: privateKey, dsaEncoding: 'ieee-p1363' }).toString('base64url')}`
   }
-  return { flags: ['--auth', keyFile, '--auth-audience', 'bench'], tokenOf }
+  return { flags: ['--set', 'auth=' + keyFile, '--set', 'auth-audience=bench'], tokenOf }
 }

@@ -92,7 +92,7 @@ func compare(ctx context.Context, r *harness.Run) error {
 		return err
 	}
 	defer nodes.Close()
-	nodes.AddFlags("--auth", "tokens", "--set", "user-rate="+*limit, "--web") // they require credentials, as nodes do by default
+	nodes.AddFlags("--set", "auth=tokens", "--set", "user-rate="+*limit, "--web") // they require credentials, as nodes do by default
 	if err := nodes.Run(ctx); err != nil {
 		return err
 	}

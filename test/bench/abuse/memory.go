@@ -63,7 +63,7 @@ func (c *cluster) startForFloods(ctx context.Context) (ports []string, _ error) 
 	}
 	n := c.Nodes[0]
 	ports = []string{n.User, n.Mgmt, localcluster.HostPort(spare[0].User), localcluster.HostPort(spare[0].Mgmt)}
-	c.AddFlags("--auth", "tokens", "--web", "--memory-limit", fmt.Sprint(memoryLimitMiB, "MiB"))
+	c.AddFlags("--set", "auth=tokens", "--web", "--memory-limit", fmt.Sprint(memoryLimitMiB, "MiB"))
 	n.Args = append(n.Args, "--redis", ports[redisPort], "--redis-password-file", passwordFile, "--http", ports[httpPort])
 	if !*plain {
 		n.Args = append(n.Args, "--web-cert", filepath.Join(c.PKI, "n1.crt"), "--web-key", filepath.Join(c.PKI, "n1.key"))

@@ -107,7 +107,9 @@ async function ask(child, message) {
 async function measure(count) {
   const issuer = createIssuer()
   const args = [...issuer.flags, '--profile', 'lan', '--memory-limit', `${limitMiB}MiB`]
-  const cluster = await Cluster.start(1, { args: options.proxy ? [...args, '--trusted-proxies', '127.0.0.1'] : args })
+  const cluster = await Cluster.start(1, {
+    args: options.proxy ? [...args, '--set', 'trusted-proxies=127.0.0.1'] : args,
+  })
   const [node] = cluster.nodes
   await startChild('--app-for', cluster.urls()[0], {
     ...process.env,

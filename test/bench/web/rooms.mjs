@@ -60,7 +60,7 @@ async function measure({ pids, senders = [], rate = hz, counts = {}, entries }) 
 }
 
 async function startBaton(size) {
-  const cluster = await Cluster.start(size, { args: ['--auth', 'anyone', '--set', 'user-rate=none'] })
+  const cluster = await Cluster.start(size, { args: ['--set', 'auth=anyone', '--set', 'user-rate=none'] })
   const token = async role =>
     (await cluster.baton('token', 'create', role, ...(role === 'app' ? ['--role', role] : []))).split('\n')[0]
   const app = spawn(process.execPath, [new URL('rooms-app.mjs', import.meta.url).pathname], {

@@ -87,11 +87,14 @@ spec:
             {{- with .Values.redisBudget }}
             - --set=redis-budget={{ . }}
             {{- end }}
+            {{- range $name, $value := .Values.settings }}
+            - {{ printf "--set=%s=%v" $name $value | quote }}
+            {{- end }}
             - --http=0.0.0.0:7402
             {{- if .Values.web.enabled }}
             - --web
-            {{- range .Values.web.origins }}
-            - {{ printf "--web-origin=%s" . | quote }}
+            {{- with .Values.web.origins }}
+            - {{ printf "--set=web-origins=%s" (join "," .) | quote }}
             {{- end }}
             {{- if .Values.web.tlsSecret }}
             - --web-cert=/web/tls.crt

@@ -157,7 +157,7 @@ export class Connection {
       if ((await this.#race(WebSocketClass, [...urls], timeoutMs)) || !this.#needsSocket) return
       const error = new BatonError(
         'unavailable',
-        `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in --web-origin?`,
+        `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in web-origins?`,
         { retryable: true },
       )
       if (!this.#socket) for (const user of [...this.#users]) user.unreachable(error)

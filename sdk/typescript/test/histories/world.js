@@ -103,7 +103,7 @@ export class World {
   async start(...args) {
     const keys = join(this.#dir, 'keys.pem')
     writeFileSync(keys, this.#keys.publicKey.export({ type: 'spki', format: 'pem' }))
-    this.cluster = await Cluster.start(3, { args: ['--auth', keys, '--auth-audience', 'test', ...args] })
+    this.cluster = await Cluster.start(3, { args: ['--set', 'auth=' + keys, '--set', 'auth-audience=test', ...args] })
     this.nodes = this.cluster.urls()
     const createToken = role => this.cluster.baton('token', 'create', role, '--role', role, '-q')
     this.backEnd = backEnd({ nodes: this.nodes, token: await createToken('backend'), timeoutMs: 60_000 })

@@ -1,0 +1,44 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/rules"
+)
+
+const accessHelp = `Access of clients:
+  auth                 who is admitted: tokens, at first (clients with an open token or a ticket); anyone; or those with
+                       a JSON Web Token, by the URL of a key set or a PEM file. The cluster stores the file's public keys
+  auth-audience        the claim aud that a token must have, or none. Set it if other applications use the same issuer
+  auth-issuer          the claim iss that a token must have, or none
+  auth-user-claim      the claim that names the user; at first sub. A change voids revocations
+  web-origins          the pages that may connect beside those from a node's host, such as
+                       https://app.example.com,https://*.example.com; * for all; or none
+  trusted-proxies      addresses or networks, such as 10.0.0.0/8, whose header X-Forwarded-For is believed, or none
+`
+
+func printAccess(w io.Writer, a admin.AccessRules) {
+	for _, name := range rules.Names {
+		printSetting(w, name, cmp.Or(a[name], rules.Default(name)+" (not set)"))
+	}
+}
+
+var errNoKeyFile = errors.New("auth: want tokens, anyone, the URL of a key set, or a PEM file that can be read")
+
+// loadAccess replaces the path of a key file in a by its text, and returns the checked rules. So a private key never
+// leaves this machine.
+func loadAccess(a admin.AccessRules) (admin.AccessRules, error) {
+	if file := a["auth"]; rules.NamesKeys(file) && !strings.Contains(file, "://") && !strings.Contains(file, "-----BEGIN") {
+		text, _ := os.ReadFile(file) // its error quotes the value, which might be a secret
+		if !strings.Contains(string(text), "-----BEGIN") {
+			return nil, errNoKeyFile
+		}
+		a["auth"] = string(text)
+	}
+	return rules.Check(a)
+}
