@@ -21,7 +21,13 @@ const UserRateDefault = 2 << 20
 // openGate constructs the gate through which all ports admit their callers, and the budget of their connections.
 func (n *Node) openGate(context.Context) error {
 	unauthenticated, users := n.cfg.memory().ClientLimits(resources.FileLimit())
-	n.budget = connlimit.NewBudget(connlimit.Config{Unauthenticated: unauthenticated, Users: users, Clock: n.cfg.Clock, Log: n.cfg.Log})
+	n.budget = connlimit.NewBudget(connlimit.Config{
+		Unauthenticated: unauthenticated,
+		Users:           users,
+		Sessions:        connlimit.Limits{Bytes: n.cfg.memory().SessionBytes()},
+		Clock:           n.cfg.Clock,
+		Log:             n.cfg.Log,
+	})
 	n.gate = admission.NewCallerGate(admission.Config{
 		UserRate: n.cfg.UserRate, Tuning: n.tuning(), View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log,
 	})
@@ -40,11 +46,11 @@ func (n *Node) openGate(context.Context) error {
 	return nil
 }
 
-// resizeUserPool takes the memory of the Redis keys off the users' pool, once a second until the node stops.
+// resizeUserPool takes the Redis keys and the sessions without clients off the users' pool, once a second until the node stops.
 func (n *Node) resizeUserPool() {
 	for env.Sleep(n.ctx, n.cfg.Clock, time.Second) == nil {
 		var keyBytes uint64
 		n.cluster.FSM().View(func(st *store.Reader) { keyBytes, _ = st.RedisBudget() })
-		n.budget.SetUserBytes(n.cfg.memory().UserBytes(keyBytes))
+		n.budget.SetUserBytes(n.cfg.memory().UserBytes(int(keyBytes) + n.budget.SessionStats().Bytes))
 	}
 }

@@ -78,7 +78,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Detection:    n.director.DetectionStatus,
 		UserPort:     n.server,
 		Callers:      n.gate.Stats,
-		ClientMemory: n.budget.Stats,
+		ClientMemory: n.budget,
 		Meter:        n.meter,
 		History:      n.history.Stats,
 	}

@@ -9,6 +9,7 @@ func (s *session) addClient(att *attachment) {
 	att.isDisconnected = false
 	q := &queue{att: att, waiting: make(map[uint64]*request), bySeq: make(map[uint64]*request)}
 	s.queues[att.name] = q
+	s.memory.invalidate()
 	s.w.access.addClient(s, att)
 	if att.listens {
 		q.place = s.order.PushBack(q)
@@ -22,6 +23,9 @@ func (s *session) removeClient(client string) {
 	if q := s.queues[client]; q != nil {
 		delete(s.queues, client)
 		s.order.Remove(q.place)
+		s.memory.charge(q.att, 0)
+		s.memory.user = q.att.grant.Key()
+		s.memory.invalidate()
 		s.w.access.removeClient(q.att)
 		s.leaveRoom(q.att, ReconnectGrace)
 		s.endSubscriptions(q.att)

@@ -72,6 +72,9 @@ func (s *session) takeNextBatch() *batch {
 	switch {
 	case s.upgrade.isNeeded(s):
 		s.upgrade.offer(b)
+	case s.mustFreeMemory():
+		s.deactivateUnused()
+		return nil
 	case b.isClosing:
 		b.offerWhileClosing()
 	default:
@@ -205,6 +208,7 @@ func (s *session) commitBatch(b *batch) {
 			s.answerListsEarly(nil)
 		}
 		s.settleRoom()
+		s.countBatch(b)
 		if !s.isIdle() {
 			s.w.spawn(s.runActor)
 			return

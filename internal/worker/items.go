@@ -100,12 +100,14 @@ func (r *recentItems) get(collection, key string) ([]byte, bool) {
 
 // isFull reports whether the remembered changes have reached recentItemsBytesMax. No handler may then write until the
 // local replica has applied some of them.
-func (r *recentItems) isFull() bool {
+func (r *recentItems) isFull() bool { return r.bytes() >= recentItemsBytesMax }
+
+func (r *recentItems) bytes() int {
 	bytes := 0
 	for name, recent := range r.byName {
 		bytes += state.CollectionCharge(name) + recent.bytes
 	}
-	return bytes >= recentItemsBytesMax
+	return bytes
 }
 
 // layers returns an immutable copy of the changes, by the name of their collection.
@@ -142,6 +144,8 @@ func (s *session) watchRecentItems() {
 		if s.act == act && s.w.ctx.Err() == nil {
 			s.dropAppliedItems()
 			s.watchRecentItems()
+			s.memory.invalidate()
+			s.countMemory()
 		}
 	})
 }

@@ -122,16 +122,18 @@ func (u *wakeups) wakeSessionsForHooks() {
 }
 
 // activateSessions activates the given sessions, whose alarms are due soon, but at most activationsAtOnce of them.
-// Sessions that are active already do not count, so sessions whose alarms stay overdue do not keep others from being
-// activated.
+// Sessions that are active already, or wait for memory, do not count, so sessions whose alarms stay overdue do not keep
+// others from being activated.
 func (u *wakeups) activateSessions(ids []string) {
 	activated := 0
 	for _, id := range ids {
 		if s := u.w.findSession(id); s != nil && s.isActive() {
 			continue
 		}
-		u.wakeSession(id, func(*session) bool { return true })
-		if activated++; activated == activationsAtOnce {
+		if u.wakeSession(id, func(*session) bool { return true }) {
+			activated++
+		}
+		if activated == activationsAtOnce {
 			return
 		}
 	}
@@ -151,17 +153,18 @@ func (u *wakeups) wakeForMessages(id string) {
 }
 
 // wakeSession calls the callback under the mutex of a session that this worker owns. If the callback reports new work,
-// wakeSession starts the session's actor, and activates the session if necessary. It does nothing if the local replica
-// shows another owner.
-func (u *wakeups) wakeSession(id string, mark func(*session) bool) {
+// wakeSession starts the session's actor, and activates the session if necessary. It reports whether it has: it does
+// nothing if the local replica shows another owner, or if there is no memory. A later poll then finds the work again.
+func (u *wakeups) wakeSession(id string, mark func(*session) bool) (isAwake bool) {
 	var sum store.Summary
 	u.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
 	if sum.Owner.GetWorker() != u.w.cfg.ID {
-		return
+		return false
 	}
 	u.w.withSession(sum.ID, func(s *session) {
+		isAwake = mark(s) && (s.act != nil || s.reserveMemory(sum, wire.CallerKey{}))
 		switch {
-		case !mark(s):
+		case !isAwake:
 			s.removeIfIdle()
 		case s.act == nil && len(s.ops) == 0:
 			s.enqueueOp(activateOp(sum))
@@ -169,6 +172,7 @@ func (u *wakeups) wakeSession(id string, mark func(*session) bool) {
 			s.wakeActor()
 		}
 	})
+	return isAwake
 }
 
 func (s *session) isActive() bool {
@@ -180,6 +184,20 @@ func (s *session) isActive() bool {
 // keepActive keeps the session active for activeLinger. s.mu is held.
 func (s *session) keepActive() { s.activeUntil = s.w.cfg.Clock.Now() + activeLinger }
 
+// lingers reports whether the session stays active because it was used recently. It does not while memory is scarce. s.mu
+// is held.
+func (s *session) lingers() bool {
+	return s.w.cfg.Clock.Now() < s.activeUntil && !s.w.cfg.Memory.AreSessionsCrowded()
+}
+
+const noClientMessage = "no client is attached"
+
+// deactivateUnused ends an activation that has no clients, and keeps the apps' caches valid. s.mu is held.
+func (s *session) deactivateUnused() {
+	s.w.idleLabels.keep(s.act)
+	s.deactivate(wire.Code_NOT_ATTACHED, noClientMessage)
+}
+
 // deactivateIfIdle drops the activation if no client is attached in the log, no listener is connected, and the session
 // has no work now, soon or recently. It also keeps the activation shortly after an outage of the log, for listeners
 // that will reconnect. A kept activation without attached clients is checked again later. s.mu is held.
@@ -187,20 +205,18 @@ func (s *session) deactivateIfIdle() {
 	if s.act == nil || len(s.act.numbers) > 0 {
 		return
 	}
-	const why = "no client is attached"
 	// Disconnect the remaining clients, except listeners: the activation has no
 	// attachment for them, so it would never serve them.
 	for name, q := range s.members() {
-		q.att.link.Bye(wire.Code_NOT_ATTACHED, why)
+		q.att.link.Bye(wire.Code_NOT_ATTACHED, noClientMessage)
 		s.removeClient(name)
 	}
 	working := len(s.calls) > 0 || len(s.act.members) > 0 || s.act.closing || s.inbox.pending || s.isHosted() ||
-		s.streams.NeedsOwner() || s.w.cfg.Clock.Now() < s.activeUntil || s.awaitsCreation()
+		s.streams.NeedsOwner() || s.lingers() || s.awaitsCreation()
 	if listeners := len(s.queues); listeners > 0 {
 		s.renewForListeners()
 	} else if !working && !s.hasAlarmDueSoon() && !s.w.isAfterDelay() {
-		s.w.idleLabels.keep(s.act)
-		s.deactivate(wire.Code_NOT_ATTACHED, why)
+		s.deactivateUnused()
 		return
 	}
 	s.w.wakeups.trackSession(s.id)

@@ -3,9 +3,9 @@ package table
 import "slices"
 
 const (
-	// decodedBytesMax bounds the estimated memory of the cache decodedRows. That suffices for the main rows of about
-	// 60,000 sessions.
-	decodedBytesMax = 64 << 20
+	// decodedBytesDefault bounds the estimated memory of the cache decodedRows, unless the engine is a sizedEngine.
+	// That suffices for the main rows of about 60,000 sessions.
+	decodedBytesDefault = 64 << 20
 	// decodedOverheadBytes is part of the estimate of a cached row's memory, which is twice the size of its encoding
 	// plus this many bytes.
 	decodedOverheadBytes = 768
@@ -14,8 +14,19 @@ const (
 // decodedRows caches the rows that Table.Edit has returned, so that the next change of such a row need not decode it
 // again. Results are the same whether or not a row is cached.
 type decodedRows struct {
-	byKey map[string]*decodedRow // by the key in the engine
-	bytes int
+	byKey           map[string]*decodedRow // by the key in the engine
+	bytes, bytesMax int
+}
+
+// sizedEngine is an Engine whose cache follows the node's memory. The decoded rows may take as much again.
+type sizedEngine interface{ CacheBytes() int }
+
+func newDecodedRows(e Engine) decodedRows {
+	d := decodedRows{byKey: map[string]*decodedRow{}, bytesMax: decodedBytesDefault}
+	if sized, ok := e.(sizedEngine); ok {
+		d.bytesMax = sized.CacheBytes()
+	}
+	return d
 }
 
 // decodedRow is an entry of the cache decodedRows. The caller of Edit changes row in place. The other fields still
@@ -30,9 +41,9 @@ type decodedRow struct {
 
 func (r *decodedRow) bytes() int { return 2*r.size + decodedOverheadBytes }
 
-// add caches a row under its engine key. If the cache exceeds decodedBytesMax, add empties it first.
+// add caches a row under its engine key. If the cache is full, add empties it first.
 func (d *decodedRows) add(key Key, r *decodedRow) {
-	if d.bytes > decodedBytesMax {
+	if d.bytes > d.bytesMax {
 		clear(d.byKey)
 		d.bytes = 0
 	}

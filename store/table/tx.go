@@ -130,7 +130,7 @@ type Tx struct {
 // Open returns a Tx for the tables in an engine. The engine must be empty, or hold the state at a commit. Open reads
 // only the totals and the Cached tables.
 func Open(e Engine) *Tx {
-	tx := &Tx{engine: e, decoded: decodedRows{byKey: map[string]*decodedRow{}}, key: NewKey()}
+	tx := &Tx{engine: e, decoded: newDecodedRows(e), key: NewKey()}
 	tx.r = Reader{src: e, totals: new(totals), caches: new([256]map[string]any), decoded: &tx.decoded, buffers: new(readBuffers)}
 	tx.r.sums = &decodedSums{engine: e, byKey: map[string]*decodedSum{}}
 	value, _ := e.Get(Key{totalsID})

@@ -12,6 +12,9 @@ import (
 const (
 	// patience is how long an unauthenticated client may take to log in before a newcomer of the same weight can displace it.
 	patience = 2 * time.Second
+	// sessionPatience is the same for a session without clients. It exceeds the time for which an owner waits for absent
+	// members and streams, because each activation begins that wait again.
+	sessionPatience = 2 * wire.StreamAbsenceMax
 	// An address in the unauthenticated pool is light if it holds no more than one ordinary login needs. A user is light with a page
 	// and about ten sessions. Light holders are not displaced for their weight.
 	lightUnauthenticatedBytes = 128 << 10
@@ -29,12 +32,14 @@ type Limits struct {
 	Files int // file descriptors; 0: no limit
 }
 
-// Config configures a Budget. All fields are required.
+// Config configures a Budget. All fields but Sessions are required.
 type Config struct {
 	// Unauthenticated bounds all that has not logged in, and Users all that has. Back ends and nodes are exempt.
 	Unauthenticated, Users Limits
-	Clock                  env.Clock
-	Log                    *slog.Logger
+	// Sessions bounds the sessions that are active without a client; see AddSession.
+	Sessions Limits
+	Clock    env.Clock
+	Log      *slog.Logger
 }
 
 // Budget bounds the sum of what the clients of a node hold. It is safe for concurrent use.
@@ -49,22 +54,24 @@ type Config struct {
 //
 //  1. The heaviest user, or else the heaviest address, loses its oldest holding, if it is not light and holds more than
 //     twice as much as the holder.
-//  2. Among unauthenticated clients, the oldest holding is displaced once it has had its patience, unless its address holds less than
-//     half as much as the holder.
+//  2. Among unauthenticated clients, and among sessions, the oldest holding is displaced once it has had its patience, unless
+//     its address holds less than half as much as the holder.
 //  3. Otherwise the holder itself gives way.
 type Budget struct {
 	clock env.Clock
 
-	mu                     sync.Mutex
-	unauthenticated, users pool
+	mu                               sync.Mutex
+	unauthenticated, users, sessions pool
 }
 
 // NewBudget returns an empty Budget.
 func NewBudget(cfg Config) *Budget {
 	b := &Budget{clock: cfg.Clock}
 	b.unauthenticated = newPool(cfg.Unauthenticated, lightUnauthenticatedBytes, cfg.Log.With("pool", "unauthenticated"))
-	b.unauthenticated.isImpatient = true
+	b.unauthenticated.patience = patience
 	b.users = newPool(cfg.Users, lightUserBytes, cfg.Log.With("pool", "users"))
+	b.sessions = newPool(cfg.Sessions, lightUserBytes, cfg.Log.With("pool", "sessions"))
+	b.sessions.patience = sessionPatience
 	return b
 }
 
@@ -93,6 +100,24 @@ func (b *Budget) Add(c Conn) (h *Holding, ok bool) {
 // AddExempt returns a holding that is not counted, for a connection of another node. Its parts count from their logins.
 func (b *Budget) AddExempt() *Holding { return &Holding{budget: b, evict: func() {}} }
 
+// AddSession returns the holding of a session that is active without a client, or nil if there is no space. Such sessions
+// have a pool of their own, so they neither displace connections nor starve behind them. The payer takes the place of
+// the address in the rules of Budget. evict is as in Conn.
+func (b *Budget) AddSession(payer wire.CallerKey, bytes int, evict func()) *Holding {
+	who := holder{address: "user " + payer.Name}
+	if payer.Kind == wire.CallerAddress {
+		who.address = addressOfGrant([]byte(payer.Name))
+	}
+	h := &Holding{budget: b, evict: evict}
+	h.bytes.Store(int64(bytes))
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !h.moveTo(&b.sessions, who, b.sessions.newcomerBytesMax()) {
+		return nil
+	}
+	return h
+}
+
 // SetUserBytes changes the limit of the users' pool. If it holds more, its holders give way when the next one needs space.
 func (b *Budget) SetUserBytes(bytes int) {
 	b.mu.Lock()
@@ -101,11 +126,10 @@ func (b *Budget) SetUserBytes(bytes int) {
 }
 
 // IsCrowded reports whether unauthenticated clients hold more than half of their pool.
-func (b *Budget) IsCrowded() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.unauthenticated.bytes > b.unauthenticated.limits.Bytes/2
-}
+func (b *Budget) IsCrowded() bool { return b.unauthenticated.isCrowded.Load() }
+
+// AreSessionsCrowded reports whether sessions without clients hold more than half of their pool. b may be nil.
+func (b *Budget) AreSessionsCrowded() bool { return b != nil && b.sessions.isCrowded.Load() }
 
 // PoolStats describes one pool of a Budget.
 type PoolStats struct {
@@ -116,9 +140,16 @@ type PoolStats struct {
 	Shed uint64
 }
 
-// Stats returns the present state of both pools.
+// Stats returns the present state of the pools of clients.
 func (b *Budget) Stats() (unauthenticated, users PoolStats) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.unauthenticated.stats(), b.users.stats()
+}
+
+// SessionStats returns the present state of the pool of sessions without clients.
+func (b *Budget) SessionStats() PoolStats {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.sessions.stats()
 }

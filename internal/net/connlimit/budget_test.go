@@ -37,7 +37,15 @@ func withBudget(t *testing.T, files int, test func(*testing.T, *testBudget)) {
 		test(
 			t,
 			&testBudget{
-				Budget: NewBudget(Config{Unauthenticated: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)}),
+				Budget: NewBudget(
+					Config{
+						Unauthenticated: limits,
+						Users:           limits,
+						Sessions:        limits,
+						Clock:           env.OSClock{},
+						Log:             slog.New(slog.DiscardHandler),
+					},
+				),
 			},
 		)
 	})
@@ -265,4 +273,36 @@ func TestAddressOf(t *testing.T) {
 	if got := addressOfGrant([]byte{0x20, 1, 0xd, 0xb8, 0, 1, 0, 2}); got != "2001:db8:1:2::/64" {
 		t.Errorf("a grant's address counts as %s", got)
 	}
+}
+
+func TestLightUserPassesOthersAtItsAddress(t *testing.T) {
+	withBudget(t, 0, func(t *testing.T, b *testBudget) {
+		b.isStuck = true
+		for b.logIn("proxy", "eve") != nil {
+		}
+		for _, user := range []string{"ada", "bob"} {
+			if b.logIn("proxy", user) == nil {
+				t.Errorf("%s is refused", user)
+			}
+		}
+	})
+}
+
+func TestEqualSessionsTakeTurns(t *testing.T) {
+	withBudget(t, 0, func(t *testing.T, b *testBudget) {
+		add := func(user string) bool {
+			return b.AddSession(wire.UserKey(user), connBytes, func() { b.evicted = append(b.evicted, user) }) != nil
+		}
+		for i := 0; add(fmt.Sprint(i)); i++ {
+		}
+		if b.logIn("home", "ada") == nil {
+			t.Error("sessions keep a client out")
+		}
+		b.wantEvicted(t)
+		time.Sleep(sessionPatience)
+		if !add("late") {
+			t.Error("a session waits for ever")
+		}
+		b.wantEvicted(t, "0")
+	})
 }

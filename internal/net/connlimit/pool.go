@@ -3,23 +3,25 @@ package connlimit
 import (
 	"container/list"
 	"log/slog"
+	"sync/atomic"
 	"time"
 )
 
-// pool is one half of a Budget, whose mutex guards it.
+// pool is one part of a Budget, whose mutex guards it.
 //
 // An evicted holding keeps its memory until its owner has ended it, which may take seconds: a check of credentials may
 // ignore its context, and QUIC cannot close a connection early in its handshake. Such bytes are "leaving". They are not
 // evicted a second time, and have a limit of their own.
 type pool struct {
-	limits      Limits
-	fileBytes   int // the least weight of a holding with a file descriptor
-	lightBytes  int
-	isImpatient bool // rule 2 of Budget applies
-	log         *slog.Logger
+	limits     Limits
+	fileBytes  int // the least weight of a holding with a file descriptor
+	lightBytes int
+	patience   time.Duration // for rule 2 of Budget; 0 if that does not apply
+	log        *slog.Logger
 
 	bytes, leaving    int
-	byAge             list.List // of the holdings that were not evicted, oldest first
+	isCrowded         atomic.Bool // bytes exceeds half of the limit; it is read without the mutex
+	byAge             list.List   // of the holdings that were not evicted, oldest first
 	byUser, byAddress ranking
 	shed              uint64
 	nextWarning       time.Duration
@@ -92,6 +94,7 @@ func (p *pool) count(h *Holding, bytes int) {
 	}
 	p.bytes += bytes
 	p.leaving += leaving
+	p.isCrowded.Store(p.bytes > p.limits.Bytes/2)
 	p.byAddress.count(h.address, bytes, leaving)
 	if h.user != "" {
 		p.byUser.count(h.user, bytes, leaving)
@@ -100,7 +103,7 @@ func (p *pool) count(h *Holding, bytes int) {
 
 // evictFor evicts holdings until the pool can take need bytes for who within limit. It reports false if who must give way.
 func (p *pool) evictFor(who holder, need, limit int, now time.Duration) bool {
-	if p.bytes+need > limit && p.byAddress.usageOf(who.address).leaving > 0 {
+	if p.bytes+need > limit && p.byAddress.usageOf(who.address).leaving > 0 && !p.isLightUser(who) {
 		return false // otherwise one address could fill the pool with holdings that are slow to leave
 	}
 	for p.bytes+need > limit {
@@ -113,6 +116,12 @@ func (p *pool) evictFor(who holder, need, limit int, now time.Duration) bool {
 	return p.bytes+p.leaving+need <= p.limits.Bytes/2*3
 }
 
+// isLightUser reports whether who is a user that holds little, so that others at its address must not keep it out.
+func (p *pool) isLightUser(who holder) bool {
+	own := p.byUser.usageOf(who.user)
+	return who.user != "" && own.leaving == 0 && own.bytes <= p.lightBytes
+}
+
 // chooseVictim returns the holding that gives way to who by the rules of Budget, or nil.
 func (p *pool) chooseVictim(who holder, now time.Duration) *Holding {
 	ownBytes := p.byAddress.usageOf(who.address).bytes
@@ -122,14 +131,14 @@ func (p *pool) chooseVictim(who holder, now time.Duration) *Holding {
 	if h := p.byAddress.oldestOfHeaviest(max(2*ownBytes, p.lightBytes)); h != nil {
 		return h
 	}
-	if !p.isImpatient || p.byAge.Len() == 0 {
+	if p.patience == 0 || p.byAge.Len() == 0 {
 		return nil
 	}
 	oldest := p.byAge.Front().Value.(*Holding)
 	if 2*p.byAddress.usageOf(oldest.address).bytes < ownBytes {
 		oldest = p.byAddress.oldestOf(who.address)
 	}
-	if now-oldest.since < patience {
+	if now-oldest.since < p.patience {
 		return nil
 	}
 	return oldest

@@ -47,11 +47,16 @@ func (m Memory) ClientLimits(files int) (unauthenticated, users connlimit.Limits
 	return unauthenticated, users
 }
 
-// UserBytes returns what users may make the node hold while the Redis keys take keyBytes. Both share half of
-// the memory, and users keep at least an eighth.
-func (m Memory) UserBytes(keyBytes uint64) int {
-	half := m.orAssumed() / 2
-	return half - int(min(keyBytes, uint64(half/4*3)))
+// SessionBytes returns what the sessions that are active without a client may hold.
+func (m Memory) SessionBytes() int { return max(m.orAssumed()/8, 16<<20) }
+
+// UserBytes returns what users may make the node hold while Redis keys and sessions without clients hold otherBytes. All
+// share half of the memory, and less below 512 MiB, where the program itself needs more than the other half. Users keep
+// at least an eighth.
+func (m Memory) UserBytes(otherBytes int) int {
+	all := m.orAssumed()
+	shared := min(all/2, (all-128<<20)/3*2)
+	return max(shared-otherBytes, all/8)
 }
 
 // RedisBytes returns what the clients of the Redis port may hold for commands, replies and subscriptions.

@@ -94,13 +94,13 @@ var (
 	)
 	metricClientMemory = newMetricDesc(
 		"client_memory_bytes",
-		"Estimated memory of the connections, streams and requests of unauthenticated clients and of users, and its limit.",
+		"Estimated memory of unauthenticated clients, of users with their sessions, and of sessions without clients, and its limit.",
 		"pool",
 		"what",
 	)
 	metricClientsShed = newMetricDesc(
 		"clients_shed_total",
-		"Connections, streams and requests of clients that were refused or ended because their pool of memory was full.",
+		"Connections, streams, requests and activations that were refused or ended because their pool of memory was full.",
 		"pool",
 	)
 	metricDenied = newMetricDesc(
@@ -256,8 +256,9 @@ func (src *Sources) collectClients(to sink) {
 	to.gauge(metricConns, float64(conns.Open))
 	to.counter(metricRefused, conns.Refused, "limit")
 	to.counter(metricRefused, conns.Overflown, "queue")
-	unauthenticated, users := src.ClientMemory()
-	for name, pool := range map[string]connlimit.PoolStats{"unauthenticated": unauthenticated, "users": users} {
+	unauthenticated, users := src.ClientMemory.Stats()
+	sessions := src.ClientMemory.SessionStats()
+	for name, pool := range map[string]connlimit.PoolStats{"unauthenticated": unauthenticated, "users": users, "sessions": sessions} {
 		to.gauge(metricClientMemory, float64(pool.Bytes), name, "used")
 		to.gauge(metricClientMemory, float64(pool.BytesMax), name, "limit")
 		to.counter(metricClientsShed, pool.Shed, name)

@@ -82,8 +82,8 @@ type Sources struct {
 	// BrokenLinks returns the nodes to whose management ports this node cannot connect.
 	BrokenLinks func() []string
 	Callers     func() admission.Stats
-	// ClientMemory returns the state of the budget of connections.
-	ClientMemory func() (unauthenticated, users connlimit.PoolStats)
+	// ClientMemory is the budget of connections and active sessions.
+	ClientMemory *connlimit.Budget
 	// Shortfall returns how many sessions spreading has still to move.
 	Shortfall func() int
 	// CellStats describes the work with other cells.

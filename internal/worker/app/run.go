@@ -19,6 +19,8 @@ type run struct {
 	tx   *handler.Tx // nil for a query or an authorization
 	view *handler.View
 	req  *request
+	// hasMissed is set once an app has asked for the session's state.
+	hasMissed bool
 }
 
 // execute sends the request to an app, applies the app's result to the transaction, and returns the reply. If the app
@@ -60,9 +62,9 @@ func (r *run) execute() ([]byte, error) {
 		case err != nil:
 			return nil, err
 		case m == nil: // the app is gone or was blocked: choose again
-		case m.Type == "miss" && req.State == nil:
+		case m.Type == "miss" && !r.hasMissed:
 			r.pool.missed.Add(1)
-			req.State = readState(r.view)
+			r.hasMissed = true
 		default:
 			if losses > 0 {
 				r.pool.suspects.forget(req.Request)
@@ -174,11 +176,7 @@ func (r *run) send(c *conn) (*message, error) {
 	}
 	r.req.Account = cmp.Or(turn.account(), c.turns.accountOf(r.req.memberIdentity))
 	silences := c.pulse.silences.Load()
-	req := r.req
-	if r.view.IsShared {
-		req = req.withoutCaller()
-	}
-	x, err := c.begin(ctx, req)
+	x, err := r.begin(ctx, c)
 	if x == nil {
 		turn.end()
 		return nil, err
@@ -211,6 +209,19 @@ func (r *run) send(c *conn) (*message, error) {
 	turn.end()
 	r.pool.recordReportedLosses(c, m.Losses)
 	return m, nil
+}
+
+// begin sends the request, as conn.begin does. It holds a copy of the state only meanwhile, because a user may have
+// thousands of requests that wait for their turn or their result.
+func (r *run) begin(ctx context.Context, c *conn) (*exchange, error) {
+	if r.hasMissed {
+		r.req.State = readState(r.view)
+		defer func() { r.req.State = nil }()
+	}
+	if r.view.IsShared {
+		return c.begin(ctx, r.req.withoutCaller())
+	}
+	return c.begin(ctx, r.req)
 }
 
 // isLoad reports whether the app has sent the read to build the data that it keeps in memory for the session. Such a

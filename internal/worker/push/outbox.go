@@ -7,7 +7,11 @@
 // The package has no lock, goroutine or clock. The session's mutex guards all its values.
 package push
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
 
 // Outbox is an activation's copy of the session's latest pushes, which the store keeps until the attached clients have
 // acknowledged them. The store decides when pushes leave the outbox, and reports its size in each result.
@@ -23,7 +27,8 @@ type Outbox struct {
 
 // NewOutbox returns the outbox of a session's row.
 func NewOutbox(row *wire.SessionRow) Outbox {
-	return Outbox{epoch: row.GetEpoch(), next: row.GetPushNext(), size: uint64(row.GetOutboxPushes()), inMemory: row.GetOutbox()}
+	pushes := slices.Clone(row.GetOutbox())
+	return Outbox{epoch: row.GetEpoch(), next: row.GetPushNext(), size: uint64(row.GetOutboxPushes()), inMemory: pushes}
 }
 
 // First returns the seq of the first push in the outbox, or Last()+1 if the outbox is empty.
@@ -47,7 +52,18 @@ func (o *Outbox) Add(w *wire.Write) {
 // beyond it.
 func (o *Outbox) Resize(size uint32) {
 	o.size = uint64(size)
-	o.inMemory = o.inMemoryAfter(o.First() - 1)
+	kept := o.inMemoryAfter(o.First() - 1)
+	clear(o.inMemory[:len(o.inMemory)-len(kept)]) // or the array would keep their payloads
+	o.inMemory = kept
+}
+
+// Bytes returns about how much memory the pushes take.
+func (o *Outbox) Bytes() int {
+	bytes := 0
+	for _, p := range o.inMemory {
+		bytes += len(p.GetPayload()) + wire.EntryOverheadBytes
+	}
+	return max(bytes, len(o.lastFrame.GetPush().GetPayload()))
 }
 
 // firstInMemory returns the seq of the oldest push in memory, or o.next if there is none.
