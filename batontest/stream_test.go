@@ -82,8 +82,12 @@ func TestStreamOfATaskWaitsForSpaceOnlySoLong(t *testing.T) {
 	for name, count := range map[string]int{"a message": 5, "the result": 3} {
 		t.Run(name, func(t *testing.T) {
 			batontest.Run(t, func() *handlers.Mux { return newMux(count) }, func(t *testing.T, c *batontest.Cluster) {
-				setQuota := func(bytes uint64) {
-					limits := &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: bytes}}
+				isResult := name == "the result"
+				setLimit := func(bytes uint64) {
+					limits := &wire.SetLimits{ItemBytesMax: bytes} // no quota refuses a message
+					if isResult {
+						limits.IdentityQuota = &wire.Quota{Bytes: bytes}
+					}
 					if res := c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: limits}})[0]; res.GetCode() != wire.Code_OK {
 						t.Fatal(res)
 					}
@@ -99,13 +103,17 @@ func TestStreamOfATaskWaitsForSpaceOnlySoLong(t *testing.T) {
 					if got, err := s.Recv(ctx); got != want || err != nil {
 						t.Fatalf("got %d, %v; want %d", got, err, want)
 					}
-					setQuota(1)
+					setLimit(1)
 					if want < 2 {
 						c.Advance(time.Duration(80-20*want) * time.Second)
-						setQuota(1 << 30)
+						setLimit(1 << 30)
 					}
 				}
-				if got, err := s.Recv(ctx); baton.CodeOf(err) != baton.CodeQuotaExceeded {
+				want := baton.CodeCollectionsFull
+				if isResult {
+					want = baton.CodeQuotaExceeded
+				}
+				if got, err := s.Recv(ctx); baton.CodeOf(err) != want {
 					t.Errorf("got %d, %v", got, err)
 				}
 			})

@@ -22,8 +22,8 @@ const limitsHelp = `Limits:
   erase-within         how long deleted data may stay in the files of a running node, from 30s on. Each node compacts
                        its database twice within that time
   identity-sessions    the sessions that each user has opened, or none
-  identity-bytes       the bytes in these sessions, or none
-  address-bytes        the same for each client address
+  identity-bytes       the bytes that one user adds to any sessions, or none
+  address-bytes        the same for the anonymous clients of one address
   '~PREFIX*'           the bytes of these Redis keys together, or none. Beyond it, writes get Redis's OOM error
 `
 

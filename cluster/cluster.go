@@ -351,7 +351,7 @@ func (c *Config) newClusterEntry() ([]*wire.Command, error) {
 		ClusterId: id, RedisBudget: c.RedisBudget, DiskBudget: c.DiskBudget, FeatureLevel: wire.FeatureLevel,
 		LeaseUs: uint64(c.Lease / time.Microsecond),
 	}}}}
-	quota := wire.DefaultIdentityQuota(cmp.Or(c.RedisBudget, wire.RedisBudgetDefault), cmp.Or(c.DiskBudget, wire.DiskBudgetDefault))
+	quota := wire.DefaultIdentityQuota(cmp.Or(c.DiskBudget, wire.DiskBudgetDefault))
 	cmds = append(cmds, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: quota}}})
 	if c.Birth == nil {
 		return cmds, nil

@@ -131,16 +131,3 @@ func TestOneUserDoesNotEvictReplies(t *testing.T) {
 		t.Errorf("%d windows are left, Ada's: %v", len(r.Windows), r.Window("ada") != nil)
 	}
 }
-
-// P9: the members of a room cannot use up the quota of its opener's private sessions.
-func TestRoomsHaveTheirOwnByteQuota(t *testing.T) {
-	h := newHarness(t)
-	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 10_000}}}})
-	h.ok(with(as("ann", 0, h.openCmd("room", "w1")), func(c *wire.Command) { c.GetOpen().Shared = true }))
-	h.ok(as("ann", 0, h.openCmd("own", "w1")))
-	for _, id := range []string{"room", "own"} {
-		h.ok(as("ann", 0, h.attachCmd(id, "c", 1)))
-		h.ok(h.writeCmd(id, "c", 1, 0, put("a", string(make([]byte, 5000)))))
-		h.refuse(wire.Code_QUOTA_EXCEEDED, h.writeCmd(id, "c", 2, 1, put("b", string(make([]byte, 5000)))))
-	}
-}

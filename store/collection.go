@@ -27,7 +27,13 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 		if i > 0 && c.GetName() <= changes[i-1].GetName() || !isValidChange(old, after, c) {
 			return wire.Code_BAD_REQUEST
 		}
-		p.itemBytes += int(after.GetBytes()) - int(old.GetBytes())
+		grown := int(after.GetBytes()) - int(old.GetBytes())
+		p.itemBytes += grown
+		if wire.IsStreamList(c.GetName()) {
+			p.unread += grown
+		} else {
+			p.stored += grown
+		}
 		added := 0
 		switch {
 		case old == nil && after != nil:

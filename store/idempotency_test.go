@@ -142,7 +142,7 @@ func TestQuotaBoundsRecordsOfClosedSessions(t *testing.T) {
 	h := newHarness(t)
 	h.ok(
 		&wire.Command{
-			Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 2 * wire.ClientShareBytes}}},
+			Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 8 * wire.ClientShareBytes}}},
 		},
 	)
 	for i := range 2 * wire.ClientShareBytes / wire.SharedReplyBytesMax {

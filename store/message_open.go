@@ -58,12 +58,19 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 		SecretHash: make([]byte, wire.HashBytes),
 		Nonce:      binary.BigEndian.AppendUint64(senderDigest(m), hashOfLog(tx)),
 	}
+	user, limit := m.Caller(), callLimit
+	if tx.CanPay(s, user) {
+		s.Sponsor = user
+	}
+	if user.Kind == wire.CallerUser {
+		limit = backgroundLimit
+	}
 	switch {
 	case tx.Cells().CheckHome(s.ID) != wire.Code_OK || holdsOpen(tx, s.ID):
 		return wire.Code_RETRY
 	case tx.WouldExceedBudget(s.Bytes() + state.MessageCharge(m)):
 		return wire.Code_BUDGET_EXCEEDED
-	case !fitsQuotas(tx, s):
+	case !mayOpen(tx, s, limit):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	s.ResetTTL(tx.TimeUS())
@@ -72,6 +79,9 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	s.Epoch = tx.AllocateEpoch()
 	s.FirstEpoch, s.Recovery, s.Change = s.Epoch, currentRecovery(tx), tx.Position()
 	tx.AddSession(s)
+	if !s.Sponsor.IsZero() {
+		tx.ChargeGuest(s, s.Sponsor, s.Bytes())
+	}
 	tx.Emit(Event{Kind: EventSession, Session: s.ID})
 	return wire.Code_OK
 }

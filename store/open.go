@@ -54,7 +54,7 @@ func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code 
 	if code := checkOpen(tx, c, s.Bytes()); code != wire.Code_OK {
 		return code
 	}
-	if !fitsQuotas(tx, s) {
+	if !mayOpen(tx, s, callLimit) {
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	s.ResetTTL(tx.TimeUS()) // a new session counts as detached (S8)
@@ -103,13 +103,6 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 		return wire.Code_BUDGET_EXCEEDED
 	}
 	return code
-}
-
-// fitsQuotas reports whether the new session s fits the quotas of its identity, its address and its API token.
-func fitsQuotas(tx *state.Tx, s *state.Session) bool {
-	fits := func(a state.Allowance) bool { return !a.WouldBeExceeded(1, s.Bytes(), s.Shared) }
-	ofIdentity, ofAddress := tx.Allowances(s.Identity, s.Address)
-	return fits(ofIdentity) && fits(ofAddress) && fits(tx.TokenAllowance(s.Token))
 }
 
 // A client that gets no response to an Open sends it to another node. If that copy is refused, the first must not open

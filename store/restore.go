@@ -1,7 +1,6 @@
 package store
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 
@@ -58,7 +57,7 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 		v.Replaces = old.FirstEpoch
 	}
 	size := max(int(min(c.GetBytes(), restoreBytesMax)), v.Draft.Bytes())
-	switch code := checkRestoredSession(tx, v, size); {
+	switch code := checkRestoredSession(tx, v); {
 	case !validLabel(c.GetNonce()), !validLabel(c.GetSecretHash()), !wire.IsValidTTL(c.GetTtlUs()),
 		len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax, len(c.GetToken()) > wire.AppCodeBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
@@ -87,36 +86,17 @@ func checkSlotAtRest(tx *state.Tx, session string) wire.Code {
 	return tx.Cells().CheckHome(session)
 }
 
-// checkRestoredSession returns OK if the session that v restores from a backup may be created with size bytes. No
+// checkRestoredSession returns OK if the session that v restores from a backup may be created. No
 // session may have the id, other than the one that v is meant to replace. That session's owner must be able to read the
-// restored state, and the quotas must hold.
-func checkRestoredSession(tx *state.Tx, v *state.Restore, size int) wire.Code {
+// restored state. No quota applies.
+func checkRestoredSession(tx *state.Tx, v *state.Restore) wire.Code {
 	switch s, old := &v.Draft, tx.Header(v.Draft.ID); {
 	case old != nil && old.FirstEpoch != v.Replaces:
 		return wire.Code_SESSION_EXISTS
 	case old != nil && tx.IsValid(old.Owner) && !tx.CanRead(old.Owner, s):
 		return wire.Code_STATE_TOO_NEW
-	case exceedsQuotaInPlaceOf(tx, s, size, cmp.Or(old, &state.Session{})):
-		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
-}
-
-// exceedsQuotaInPlaceOf reports whether the new session s, with size bytes, would exceed the quota of its identity,
-// address or API token if it replaced the session old. If s replaces nothing, old is an empty session.
-func exceedsQuotaInPlaceOf(tx *state.Tx, s *state.Session, size int, old *state.Session) bool {
-	exceeds := func(a state.Allowance, hasOld bool) bool {
-		switch {
-		case !hasOld:
-			return a.WouldBeExceeded(1, size, s.Shared)
-		case old.Shared != s.Shared:
-			return a.WouldBeExceeded(0, size, s.Shared)
-		}
-		return a.WouldBeExceeded(0, size-old.Bytes(), s.Shared)
-	}
-	ofIdentity, ofAddress := tx.Allowances(s.Identity, s.Address)
-	return exceeds(ofIdentity, old.Identity == s.Identity) || exceeds(ofAddress, bytes.Equal(old.Address, s.Address)) ||
-		exceeds(tx.TokenAllowance(s.Token), old.Token == s.Token)
 }
 
 // findRestore returns the unfinished restore of a session from a backup that has the given nonce and number, or nil if
@@ -209,7 +189,7 @@ func applyEndRestore(tx *state.Tx, c *wire.EndRestore, res *wire.Result) {
 	case tx.AwaitsFormerClusterLeases():
 		res.Code = wire.Code_RETRY
 	default:
-		res.Code = cmp.Or(checkRestoredSession(tx, v, v.Draft.Bytes()), checkRestoredRevocations(tx, c.GetRevocations()))
+		res.Code = cmp.Or(checkRestoredSession(tx, v), checkRestoredRevocations(tx, c.GetRevocations()))
 		if res.Code == wire.Code_OK {
 			if tx.BeforeRestore != nil {
 				tx.BeforeRestore(&tx.Reader, c)

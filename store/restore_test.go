@@ -160,10 +160,9 @@ func TestRestoreKeepsLimits(t *testing.T) {
 	size := h.s.RowBytes()
 	h.ok(commandOf(&wire.SetLimits{DiskBudget: size, IdentityQuota: &wire.Quota{Bytes: size - 1}}))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, r.stage(&wire.RestorePage{Keys: []*wire.Change{put("more", "")}}))
-	h.refuse(wire.Code_QUOTA_EXCEEDED, r.end(false))
-	h.ok(commandOf(&wire.SetLimits{DiskBudget: 1 << 30, IdentityQuota: &wire.Quota{Sessions: 1, Bytes: size}}))
+	h.ok(commandOf(&wire.SetLimits{DiskBudget: 1 << 30})) // the quota stays, and refuses no restore
 	h.ok(r.end(false))
-	r.begin.Nonce = []byte("second") // the replaced session makes space
+	r.begin.Nonce = []byte("second")
 	h.stageAll(r)
 	h.ok(r.end(false))
 	for i := range wire.RestoresMax {

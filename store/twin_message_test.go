@@ -53,7 +53,7 @@ func (w *twin) openFor(sender *wire.SessionRow, m *wire.Message) wire.Code {
 	switch {
 	case w.lacksSpace(uint64(size + len(m.Payload) + 1024)):
 		return wire.Code_BUDGET_EXCEEDED
-	case w.overQuota(o.Identity, nil, o.Token, 1, size, o.Shared):
+	case w.overQuota(o.Identity, nil, o.Token, 1, size, true):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	epoch := w.epoch()

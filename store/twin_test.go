@@ -352,24 +352,38 @@ func (w *twin) setLimits(c *wire.SetLimits) *wire.Result {
 	return &wire.Result{Duplicate: proto.Equal(before, w.cluster.ClusterRow)}
 }
 
-// overQuota adds up what the holders of a session have, with that much more.
-func (w *twin) overQuota(identity string, address []byte, token string, sessions, bytes int, shared bool) bool {
-	over := func(q *wire.Quota, together bool, same func(*wire.SessionRow) bool) bool {
-		n, held := sessions, bytes
+// overQuota adds up what the holders of a session have, with that much more. Random Writes name no user, so openers pay
+// for everything. A Write that stores nothing may take an opener to 17/8 of the quota.
+func (w *twin) overQuota(identity string, address []byte, token string, sessions, bytes int, stores bool) bool {
+	over := func(q *wire.Quota, isStrict bool, same func(*wire.SessionRow) bool) bool {
+		n, held, limit := sessions, bytes, int(q.GetBytes())
 		for _, r := range w.sessions {
 			if same(r) {
 				n++
-			}
-			if same(r) && (together || r.Shared == shared) {
 				held += int(r.Bytes)
 			}
 		}
-		return q.GetSessions() > 0 && sessions > 0 && n > int(q.GetSessions()) || q.GetBytes() > 0 && held > int(q.GetBytes())
+		if !isStrict {
+			limit = limit * 17 / 8
+		}
+		return q.GetSessions() > 0 && sessions > 0 && n > int(q.GetSessions()) || limit > 0 && held > limit
 	}
-	return identity != "" && over(w.cluster.IdentityQuota, false, func(r *wire.SessionRow) bool { return r.Identity == identity }) ||
+	hasAddress := func(r *wire.SessionRow) bool { return r.Identity == "" && string(r.Address) == string(address) }
+	return identity != "" && over(w.cluster.IdentityQuota, stores, func(r *wire.SessionRow) bool { return r.Identity == identity }) ||
 		token != "" && over(w.tokenNamed(token).GetQuota(), true, func(r *wire.SessionRow) bool { return r.Token == token }) ||
-		len(address) > 0 &&
-			over(w.cluster.AddressQuota, false, func(r *wire.SessionRow) bool { return string(r.Address) == string(address) })
+		identity == "" && len(address) > 0 && over(w.cluster.AddressQuota, stores, hasAddress)
+}
+
+// twinStoredBytes returns the size of a session's keys, timers, listing and items.
+func twinStoredBytes(r *wire.SessionRow) uint64 {
+	n := r.StateBytes
+	if r.Listing != nil {
+		n += uint64(len(r.Listing.Summary) + 64 + 2*len(strings.Join(r.Listing.Tags, "")) + 128*len(r.Listing.Tags))
+	}
+	for _, l := range r.Collections {
+		n += l.Bytes
+	}
+	return n
 }
 
 func (w *twin) noteAct(c *wire.NoteAct) *wire.Result {
@@ -549,7 +563,7 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return code(wire.Code_REVOKED)
 	case w.lacksSpace(2048 + uint64(len(c.Session)+len(c.Identity)+len(c.Address))):
 		return refuse(wire.Code_BUDGET_EXCEEDED)
-	case w.overQuota(c.Identity, c.Address, c.Token, 1, 2048+len(c.Session)+len(c.Identity)+len(c.Address), c.Shared):
+	case w.overQuota(c.Identity, c.Address, c.Token, 1, 2048+len(c.Session)+len(c.Identity)+len(c.Address), true):
 		return refuse(wire.Code_QUOTA_EXCEEDED)
 	}
 	r := &wire.SessionRow{
@@ -868,10 +882,10 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
 	overdraft := false
-	if why := w.checkSpace(r, c, oldUsed, deletes); why != wire.Code_OK {
+	if why := w.checkSpace(r, old, c, oldUsed, deletes); why != wire.Code_OK {
 		outbox := r.Outbox
 		r.Outbox = outbox[len(outbox)-len(c.Pushes):]
-		if len(receivers(r)) > 0 || w.checkSpace(r, c, oldUsed, deletes) != wire.Code_OK {
+		if len(receivers(r)) > 0 || w.checkSpace(r, old, c, oldUsed, deletes) != wire.Code_OK {
 			// A small record of a deletion may exceed the budgets. Random Writes never fill a share with such records.
 			overdraft = why == wire.Code_BUDGET_EXCEEDED && deletes && twinRecordBytes(c.Reply) <= wire.OverdraftRecordBytesMax
 			if !overdraft {
@@ -905,7 +919,7 @@ func (w *twin) sendsLittle(c *wire.Write) bool {
 }
 
 // checkSpace checks the disk budget and the quotas after the changes of a Write.
-func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, deletes bool) wire.Code {
+func (w *twin) checkSpace(r, before *wire.SessionRow, c *wire.Write, old twinCluster, deletes bool) wire.Code {
 	w.account()
 	node, used := c.GetNode(), w.cluster.BytesUsed
 	for _, m := range c.Sends {
@@ -926,7 +940,7 @@ func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, de
 		return wire.Code_BUDGET_EXCEEDED
 	}
 	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() && !r.Closing && !c.Close &&
-		w.overQuota(r.Identity, r.Address, r.Token, 0, 0, r.Shared) {
+		w.overQuota(r.Identity, r.Address, r.Token, 0, 0, twinStoredBytes(r) > twinStoredBytes(before)) {
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK

@@ -105,6 +105,9 @@ type writePlan struct {
 	// those values.
 	grown   int
 	isExact bool
+	// stored and unread are the parts of grown that are due to Session.StoredBytes, and to the lists of streams.
+	stored, unread int
+	payer          payer
 	// itemBytes is the part of grown that is due to the items of the session's lists and maps.
 	itemBytes int
 	// overdraft is set if the Write only deletes, and the record of its idempotency key exceeds the cluster's budgets.
@@ -119,7 +122,9 @@ func (p *writePlan) makeExact(tx *state.Tx, s *state.Session) bool {
 		return false
 	}
 	for _, change := range p.changes {
-		p.grown -= tx.KeyBytes(s, change.GetKey())
+		old := tx.KeyBytes(s, change.GetKey())
+		p.grown -= old
+		p.stored -= old
 	}
 	p.isExact = true
 	return true
@@ -177,6 +182,7 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	if l := c.GetListing(); l != nil {
 		p.grown += state.ListingBytes(l) - s.ListingBytes()
 	}
+	p.stored = p.grown
 	if code := p.planCollections(tx, s, c.ResolvedCollections()); code != wire.Code_OK {
 		return p, code
 	}
@@ -214,12 +220,14 @@ func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, fl
 // pushes that the session holds for the next client, and it lets the idempotency record of a deletion exceed the
 // budgets.
 func (p *writePlan) checkSpace(tx *state.Tx, s *state.Session, c *wire.Write) wire.Code {
+	p.choosePayer(tx, s, c)
 	code := p.checkBudgetAndQuota(tx, s, c, p.grown)
 	if code != wire.Code_OK && p.makeExact(tx, s) {
 		code = p.checkBudgetAndQuota(tx, s, c, p.grown)
 	}
 	if code != wire.Code_OK && !s.HasAttachedReceiver() &&
 		p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
+		p.grown -= s.Pushes.Charge(p.outbox)
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}
 	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(tx, c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
@@ -250,7 +258,8 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 	case s.Closing && fitsClosingAllowance(tx, c): // the session frees its space only after the close hooks of its streams
 	case tx.WouldExceedBudget(grown + sent):
 		return wire.Code_BUDGET_EXCEEDED
-	case !s.Closing && !c.GetClose() && tx.WouldExceedQuota(s, grown):
+	case s.Closing, c.GetClose():
+	case !p.fitsQuota(tx, s, c, grown), !p.fitsTokenQuota(tx, s, grown):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
@@ -258,18 +267,19 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 
 // apply makes the changes that planWrite has planned for the Write c, and sends the Write's messages and pushes.
 func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
-	sendMessages(tx, s, c.GetSends())
+	stored, unread := s.StoredBytes(), s.OpenerUnreadBytes()
+	sendMessages(tx, s, c.GetSends(), p.payer)
 	for _, change := range p.changes {
 		tx.ChangeKey(s, change)
+	}
+	for _, e := range p.timers { // before the collections, because a new list of a stream needs the stream's record
+		tx.ReplaceTimer(s, e.id, e.new)
 	}
 	if len(c.GetCollections()) > 0 {
 		tx.DropStalledCopy(s.ID)
 	}
 	for _, change := range c.ResolvedCollections() {
 		tx.ChangeCollection(s, change)
-	}
-	for _, e := range p.timers {
-		tx.ReplaceTimer(s, e.id, e.new)
 	}
 	if len(c.GetTimers()) > 0 {
 		res.TimeUs = tx.TimeUS() // the owner computes from it when the timers are due
@@ -288,6 +298,8 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 	for i, payload := range c.GetPushes() {
 		tx.Push(s, payload, c.RecipientOf(i))
 	}
+	p.charge(tx, s, s.StoredBytes()-stored)
+	reportSlowStreams(tx, s, c, unread, res)
 	reportChange(tx, s, res)
 }
 

@@ -18,7 +18,6 @@ type restores struct{ cfg *Config }
 var restoreRefusals = map[wire.Code]string{
 	wire.Code_SESSION_EXISTS:   "a session has that id: choose another id with --as, or replace the session with --overwrite",
 	wire.Code_BUDGET_EXCEEDED:  "the disk budget or a node's disk has no room for it: see `baton settings`",
-	wire.Code_QUOTA_EXCEEDED:   "it exceeds the quota of its user, address or token: see `baton settings`",
 	wire.Code_COLLECTIONS_FULL: "its collections exceed the limit for one session: see `baton settings`",
 	wire.Code_STATE_TOO_NEW:    "the present owner's application is too old for its state: upgrade the application",
 	wire.Code_TOO_MANY:         "there are too many unfinished restores, revocations or alarms: retry in a minute",

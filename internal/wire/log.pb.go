@@ -2180,6 +2180,8 @@ type Result struct {
 	// Write, Cancel and Ack that took effect: as in SessionRow, after the command.
 	StateBytes   uint64 `protobuf:"varint,14,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
 	OutboxPushes uint32 `protobuf:"varint,15,opt,name=outbox_pushes,json=outboxPushes,proto3" json:"outbox_pushes,omitempty"`
+	// Write: the lists of the streams that the owner must close, because their readers have too many unread bytes.
+	SlowStreams []string `protobuf:"bytes,16,rep,name=slow_streams,json=slowStreams,proto3" json:"slow_streams,omitempty"`
 	// Inherit: the indexes of the sessions that it has skipped, in rising order.
 	Skipped       []uint32 `protobuf:"varint,70,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2356,6 +2358,13 @@ func (x *Result) GetOutboxPushes() uint32 {
 		return x.OutboxPushes
 	}
 	return 0
+}
+
+func (x *Result) GetSlowStreams() []string {
+	if x != nil {
+		return x.SlowStreams
+	}
+	return nil
 }
 
 func (x *Result) GetSkipped() []uint32 {
@@ -4273,7 +4282,7 @@ type Write struct {
 	Pushes       [][]byte            `protobuf:"bytes,9,rep,name=pushes,proto3" json:"pushes,omitempty"`
 	Recipients   []string            `protobuf:"bytes,31,rep,name=recipients,proto3" json:"recipients,omitempty"` // as in Push, one for each push; empty if no push is private
 	Timers       []*TimerChange      `protobuf:"bytes,15,rep,name=timers,proto3" json:"timers,omitempty"`
-	Sends        []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload, traceparent and open
+	Sends        []*Message          `protobuf:"bytes,16,rep,name=sends,proto3" json:"sends,omitempty"` // with the fields to, method, payload, traceparent, open and user
 	Members      []*MemberChange     `protobuf:"bytes,17,rep,name=members,proto3" json:"members,omitempty"`
 	Close        bool                `protobuf:"varint,18,opt,name=close,proto3" json:"close,omitempty"`                                  // sets SessionRow.closing
 	Collections  []*CollectionChange `protobuf:"bytes,30,rep,name=collections,proto3" json:"collections,omitempty"`                       // sorted by name
@@ -5843,8 +5852,7 @@ type StreamRecord struct {
 	Released bool       `protobuf:"varint,10,opt,name=released,proto3" json:"released,omitempty"`              // the client needs nothing more, and the list is deleted
 	HookRan  bool       `protobuf:"varint,11,opt,name=hook_ran,json=hookRan,proto3" json:"hook_ran,omitempty"` // the close hook has taken effect
 	// A parked stream has closed, its close hook has run, and it only waits for an absent client until its timer is due.
-	Parked        bool   `protobuf:"varint,220,opt,name=parked,proto3" json:"parked,omitempty"`
-	ParkedBytes   uint64 `protobuf:"varint,221,opt,name=parked_bytes,json=parkedBytes,proto3" json:"parked_bytes,omitempty"` // the size of its list, which no longer changes
+	Parked        bool `protobuf:"varint,220,opt,name=parked,proto3" json:"parked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5956,13 +5964,6 @@ func (x *StreamRecord) GetParked() bool {
 		return x.Parked
 	}
 	return false
-}
-
-func (x *StreamRecord) GetParkedBytes() uint64 {
-	if x != nil {
-		return x.ParkedBytes
-	}
-	return 0
 }
 
 // TaskLosses describes the attempts of a task whose app was lost; see internal/worker/app/losses.go.
@@ -18149,7 +18150,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rbegin_erasure\x18\xf0\x04 \x01(\v2\x1b.baton.wire.v1.BeginErasureH\x00R\fbeginErasure\x12C\n" +
 	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasure\x12C\n" +
 	"\rrenew_session\x18\x80\x05 \x01(\v2\x1b.baton.wire.v1.RenewSessionH\x00R\frenewSessionB\x06\n" +
-	"\x04kind\"\x94\x06\n" +
+	"\x04kind\"\xb7\x06\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -18173,7 +18174,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0erecord_version\x18\xd8\x04 \x01(\x04R\rrecordVersion\x12\x1f\n" +
 	"\vstate_bytes\x18\x0e \x01(\x04R\n" +
 	"stateBytes\x12#\n" +
-	"\routbox_pushes\x18\x0f \x01(\rR\foutboxPushes\x12\x18\n" +
+	"\routbox_pushes\x18\x0f \x01(\rR\foutboxPushes\x12!\n" +
+	"\fslow_streams\x18\x10 \x03(\tR\vslowStreams\x12\x18\n" +
 	"\askipped\x18F \x03(\rR\askipped\"\xac\x03\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x1f\n" +
@@ -18500,7 +18502,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06losses\x18\x10 \x01(\v2\x19.baton.wire.v1.TaskLossesR\x06losses\x12\x18\n" +
 	"\awaiting\x18\x11 \x01(\tR\awaiting\x12#\n" +
 	"\rspans_restore\x18\x12 \x01(\bR\fspansRestore\x12%\n" +
-	"\x0emay_have_steps\x18\xc8\x01 \x01(\bR\fmayHaveSteps\"\x82\x03\n" +
+	"\x0emay_have_steps\x18\xc8\x01 \x01(\bR\fmayHaveSteps\"\xde\x02\n" +
 	"\fStreamRecord\x12\x10\n" +
 	"\x03tab\x18\x01 \x01(\tR\x03tab\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x1f\n" +
@@ -18516,8 +18518,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\breleased\x18\n" +
 	" \x01(\bR\breleased\x12\x19\n" +
 	"\bhook_ran\x18\v \x01(\bR\ahookRan\x12\x17\n" +
-	"\x06parked\x18\xdc\x01 \x01(\bR\x06parked\x12\"\n" +
-	"\fparked_bytes\x18\xdd\x01 \x01(\x04R\vparkedBytes\"\x80\x01\n" +
+	"\x06parked\x18\xdc\x01 \x01(\bR\x06parked\"\x80\x01\n" +
 	"\n" +
 	"TaskLosses\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x18\n" +

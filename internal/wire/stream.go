@@ -39,6 +39,8 @@ const (
 	StreamBacklogHigh = 1 << 20
 	StreamBacklogMax  = 8 << 20
 	SessionBacklogMax = 64 << 20
+	// StreamShedBytesMin is the smallest list for which a stream closes when its session or its reader lacks space.
+	StreamShedBytesMin = 256 << 10
 
 	// StreamAbsenceMax is how long an owner waits for the client of a stream before it closes the stream.
 	StreamAbsenceMax = time.Minute

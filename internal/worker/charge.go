@@ -81,8 +81,12 @@ func (b *batch) userOf(r *request) wire.CallerKey {
 	return r.onBehalfOf()
 }
 
-// nameUser records in a Write, and in the alarms and tasks that it makes, for whom they count.
+// nameUser records in a Write, and in the alarms, tasks and messages that it makes, for whom they count. Messages
+// without a user count for the session's opener, so that a tick or a hook cannot store beyond all quotas.
 func (b *batch) nameUser(w *wire.Write, user wire.CallerKey) {
+	for _, m := range w.GetSends() {
+		m.User = cmp.Or(user, wire.UserKey(b.act.opener)).Encode()
+	}
 	if user.IsZero() {
 		return
 	}

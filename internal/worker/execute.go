@@ -34,6 +34,7 @@ type batch struct {
 	hasJoinHook bool
 	// isClosing is set if a handler of an earlier batch has closed the session; see close.go.
 	isClosing bool
+	overQuota overQuota
 
 	// The following fields are set while the handlers run.
 	state version
@@ -64,7 +65,7 @@ func (s *session) takeNextBatch() *batch {
 	if !s.isReady(wholeSessionLane{}) {
 		return nil
 	}
-	b, sources := &batch{s: s, act: s.act, isClosing: s.act.closing}, s.w.sources
+	b, sources := &batch{s: s, act: s.act, isClosing: s.act.closing, overQuota: s.overQuota}, s.w.sources
 	s.upgrade.forgetIfAppsChanged(s)
 	if s.act.isNew && s.w.canCreate(s.id) {
 		s.upgrade.request(s)

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -74,5 +75,32 @@ func TestHostedRoomWaitsForAcknowledgements(t *testing.T) {
 		if got := c.response(uint64(seq + 1)).GetCode(); got != want {
 			t.Fatalf("call %d has ended with %v, want %v", seq+1, got, want)
 		}
+	}
+}
+
+func TestUserAtTheQuotaCostsAnAppItsMemoryOnce(t *testing.T) {
+	w, _ := newLoginWorld(t, "a")
+	var runs atomic.Int64
+	w.mux.Handle("build", func(tx *handler.Tx, value []byte) ([]byte, error) {
+		if err := tx.Protect(true); err != nil {
+			return nil, err
+		}
+		runs.Add(1)
+		return nil, tx.Put("world", value)
+	})
+	w.open("a", "s", true)
+	w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 1000}}}})
+	build := func(user string, bytes int) wire.Code {
+		c := w.logIn("a", &wire.Grant{Identity: user}, false)
+		c.attached()
+		return c.response(c.write("build", strings.Repeat("x", bytes))).GetCode()
+	}
+	for range 3 {
+		if code := build("eve", 2000); code != wire.Code_QUOTA_EXCEEDED || runs.Load() != 1 {
+			t.Fatalf("Eve has got %v, and the handler has run %d times", code, runs.Load())
+		}
+	}
+	if code := build("bob", 10); code != wire.Code_OK {
+		t.Errorf("Bob has got %v", code)
 	}
 }

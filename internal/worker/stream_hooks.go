@@ -149,7 +149,7 @@ func (u streamUpkeep) run(b *batch, _ *request) (*wire.Write, error) {
 	}
 	mayPark := false
 	if u.Park {
-		b.s.w.cfg.View(func(st *store.Reader) { mayPark = st.MayParkStream(b.s.id) })
+		b.s.w.cfg.View(func(st *store.Reader) { mayPark = st.MayParkStream(b.s.id, u.Identity) })
 	}
 	w, err := b.writeWithoutHandler(func(tx *handler.Tx) error {
 		switch {

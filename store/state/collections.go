@@ -38,6 +38,8 @@ type collection struct {
 	isList      bool
 	count, last uint64
 	items       table.Space
+	// reader is the identity of the client of a stream's list. It is empty for the opener and for an anonymous client.
+	reader string
 }
 
 func (l *collection) code(c *table.Coder, session string) {
@@ -46,6 +48,7 @@ func (l *collection) code(c *table.Coder, session string) {
 	c.Uint(&l.count)
 	c.Uint(&l.last)
 	l.items.Code(c, session)
+	c.String(&l.reader)
 }
 
 func (l *collection) describe() *wire.Collection {
@@ -178,6 +181,12 @@ func (tx *Tx) ChangeCollection(s *Session, c *wire.CollectionChange) {
 		s.collections = slices.Insert(s.collections, i, collection{name: c.GetName()})
 	}
 	l := &s.collections[i]
+	if wire.IsStreamList(l.name) {
+		if !found {
+			l.reader = tx.findReader(s, l.name)
+		}
+		tx.countUnread(s, l, int(after.GetBytes())-l.items.Bytes())
+	}
 	if c.GetClear() || after == nil {
 		l.items.Drop(tx)
 	}

@@ -36,6 +36,8 @@ type Summary struct {
 	Migration uint64
 	// Identity is the identity of the client that opened the session.
 	Identity string
+	// Sponsor is the identity of the user whose message has opened the session for another, or for nobody.
+	Sponsor string
 	// Shared is true if several clients may attach at once.
 	Shared bool
 	// StateVersion is the version of the application's state format in which the session is stored. Only a worker with
@@ -50,12 +52,16 @@ type Summary struct {
 }
 
 func (r *Reader) summary(s *Session) Summary {
+	sponsor := ""
+	if s.Sponsor.Kind == wire.CallerUser {
+		sponsor = s.Sponsor.Name
+	}
 	return Summary{
 		ID: s.ID, Owner: s.Owner.Proto(), Epoch: s.Epoch, Attached: len(s.Attachments),
 		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), FailedWork: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
 		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(),
-		IsNew: s.IsNew,
+		IsNew: s.IsNew, Sponsor: sponsor,
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 var Messages = table.Declare(&table.Table[wire.Message]{
 	ID: 50, Name: "messages", Code: table.Message[wire.Message], Charge: MessageCharge,
 	Key:  func(k table.Key, m *wire.Message) table.Key { return k.Text(InboxOf(m)).Uint(m.GetId()) },
-	Sums: []*table.Sum[wire.Message]{waiting.ofSender, waiting.ofInbox, waiting.all},
+	Sums: []*table.Sum[wire.Message]{waiting.ofSender, waiting.ofInbox, waiting.all, usageOfSender},
 })
 
 var waiting = newQueueSums(51)

@@ -14,7 +14,7 @@ var Outgoing = table.Declare(&table.Table[wire.Message]{
 	ID: 54, Name: "outgoing messages", Code: table.Message[wire.Message], Charge: MessageCharge,
 	Key:     func(k table.Key, m *wire.Message) table.Key { return SessionKey(k, InboxOf(m)).Uint(m.GetId()) },
 	Indexes: []*table.Index[wire.Message]{outgoingByOrigin},
-	Sums:    []*table.Sum[wire.Message]{leaving.ofSender, leaving.ofInbox, leaving.all, outgoingOfOrigin, outgoingOfSlot},
+	Sums:    []*table.Sum[wire.Message]{leaving.ofSender, leaving.ofInbox, leaving.all, outgoingOfOrigin, outgoingOfSlot, usageOfSender},
 })
 
 var (

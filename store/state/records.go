@@ -156,7 +156,7 @@ func (r *Reader) ShareBytes(firstEpoch, share uint64) int {
 }
 
 // isShareFull reports whether the caller of k may store no further idempotency records. That is so if its records in all
-// sessions have reached a quarter of the disk budget, or its quota. A caller that is no back end also has a limit in the
+// sessions have reached a quarter of the disk budget, or quotaOfShare. A caller that is no back end also has a limit in the
 // session that firstEpoch identifies.
 func (r *Reader) isShareFull(firstEpoch uint64, k *wire.KeyedCall) bool {
 	share := k.GetShare()
@@ -164,22 +164,22 @@ func (r *Reader) isShareFull(firstEpoch uint64, k *wire.KeyedCall) bool {
 		return true
 	}
 	limit := r.cluster.GetDiskBudget() / 4
-	if quota := r.quotaOfShare(share).GetBytes(); quota > 0 {
+	if quota := r.quotaOfShare(share); quota > 0 {
 		limit = min(limit, quota)
 	}
 	return uint64(recordsOfCaller.Get(r, table.NewKey().Uint(share))[0]) >= max(limit, wire.ClientShareBytes)
 }
 
-// quotaOfShare returns the quota that applies to a caller, or nil if there is none. share is the hash of the caller's
-// credential, whose low bits tell whether it is an API token, an anonymous address or a user.
-func (r *Reader) quotaOfShare(share uint64) *wire.Quota {
+// quotaOfShare returns the bytes that a caller's quota allows for its records, or 0 if it has no quota. share is the hash
+// of the caller's credential, whose low bits tell whether it is an API token, an anonymous address or a user.
+func (r *Reader) quotaOfShare(share uint64) uint64 {
 	switch {
 	case wire.IsShareOfBackend(share):
-		return r.apiTokens.quotas[share]
+		return r.apiTokens.quotas[share].GetBytes()
 	case wire.IsShareOfAddress(share):
-		return r.cluster.GetAddressQuota()
+		return r.cluster.GetAddressQuota().GetBytes() / 4
 	}
-	return r.cluster.GetIdentityQuota()
+	return r.cluster.GetIdentityQuota().GetBytes() / 4
 }
 
 // ranInEarlierSession reports whether a web page's call has an idempotency record in any session whose secret is the

@@ -38,8 +38,7 @@ var Sessions = table.Declare(&table.Table[Session]{
 	Sums: []*table.Sum[Session]{
 		sessionsOfOwner,
 		sessionsInSlot,
-		usageOfIdentity,
-		usageOfAddress,
+		usageOfOpener,
 		usageOfToken,
 		historyOfSessions,
 	},
@@ -69,6 +68,9 @@ type Session struct {
 	Token          string // the name of the API token with which a back end opened the session
 	TTLUS          uint64
 	Shared         bool
+	// Sponsor is the user whose message has opened the session, unless that user is its opener. The session is then one of
+	// the sponsor's for the quota. A sponsor has no rights.
+	Sponsor wire.CallerKey
 	// FirstEpoch is the epoch in which the session was opened. It distinguishes the session from others that have had
 	// its id.
 	FirstEpoch uint64
@@ -128,8 +130,12 @@ type Session struct {
 	attempts              int // the number of tasks that are running
 	firstTimerUS          uint64
 	listingBytes          int // 0 exactly if the session has no listing
-	// parked counts the timers of parked streams, and parkedBytes is the size of their lists; see wire.StreamRecord.
-	parked, parkedBytes int
+	parked                int // the number of parked streams; see wire.StreamRecord
+	unreadBytes           int // the size of the lists of streams
+	// payers counts the session's payments. paidBytes and paidUnreadBytes are their totals.
+	payers, paidBytes, paidUnreadBytes int
+	// imposedBytes is the part of StoredBytes that counts for the opener, but not in Usage.OwnBytes.
+	imposedBytes int
 }
 
 // Attachment records that a client instance is attached. The owner numbers the attachments of its epoch in rising order (S7).
@@ -171,9 +177,11 @@ func (s *Session) code(c *table.Coder) {
 	s.Pushes.code(c)
 	table.List(c, &s.collections, func(l *collection, c *table.Coder) { l.code(c, s.ID) })
 	codeExpulsions(c, &s.Expulsions)
-	table.Number(c, &s.listingBytes)
-	table.Number(c, &s.parked)
-	table.Number(c, &s.parkedBytes)
+	for _, p := range [...]*int{&s.listingBytes, &s.parked, &s.unreadBytes, &s.payers, &s.paidBytes, &s.paidUnreadBytes, &s.imposedBytes} {
+		table.Number(c, p)
+	}
+	table.Number(c, &s.Sponsor.Kind)
+	c.String(&s.Sponsor.Name)
 }
 
 // isValid reports whether a session that comes from a snapshot or from another cell satisfies the invariants on which
@@ -220,7 +228,7 @@ func (s *Session) Spaces() []*table.Space {
 
 // Bytes returns the size that the session, with all its rows, counts against the disk budget and the quotas.
 func (s *Session) Bytes() int {
-	n := wire.SessionBytesFixed + len(s.ID) + len(s.Identity) + len(s.Address) + s.Rows.Bytes() + s.Pushes.Charge(s.Pushes.Outbox)
+	n := s.fixedBytes() + s.Rows.Bytes() + s.Pushes.Charge(s.Pushes.Outbox)
 	for i := range s.Windows {
 		n += s.Windows[i].Charge()
 	}
@@ -228,6 +236,16 @@ func (s *Session) Bytes() int {
 		n += CollectionCharge(s.collections[i].name)
 	}
 	return n + s.ItemBytes()
+}
+
+func (s *Session) fixedBytes() int {
+	return wire.SessionBytesFixed + len(s.ID) + len(s.Identity) + len(s.Address)
+}
+
+// StoredBytes returns the part of Bytes that does not wait for a client: the header, keys, timers, listing and items,
+// without the lists of streams.
+func (s *Session) StoredBytes() int {
+	return s.fixedBytes() + s.stateBytes + s.listingBytes + s.ItemBytes() - s.unreadBytes
 }
 
 // StateBytes returns the bytes of keys and timers, which wire.StateBytesMax bounds.

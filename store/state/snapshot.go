@@ -101,7 +101,7 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) (err error) {
 // discards the rows of sessions as they are loaded. After Load the state has the snapshot's hash, its counts, its small
 // tables and its Redis keys. It must not be changed.
 func NewOutline() *Machine {
-	ids := slices.Concat(Sessions.IDs(), Closed.IDs(), Records.IDs(), []byte{usageOfIdentity.ID, usageOfAddress.ID, usageOfToken.ID})
+	ids := slices.Concat(Sessions.IDs(), Closed.IDs(), Records.IDs(), payments.IDs(), []byte{usageID})
 	return open(table.Open(table.NewSieve(ids...)), keyspace.New())
 }
 

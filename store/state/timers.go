@@ -49,7 +49,7 @@ func timerKey(k table.Key, id *wire.TimerID) table.Key {
 const TimerStateFreeBytes = 384
 
 // TimerBytes returns the bytes that a timer counts towards wire.StateBytesMax and the disk budget, or 0 if t is nil. A
-// parked stream must not take the space of a key, so it counts only in Usage.ParkedBytes.
+// parked stream must not take the space of a key, so it counts only in Usage.UnreadBytes.
 func TimerBytes(t *wire.Timer) int {
 	if t == nil || t.GetState().GetStream().GetParked() {
 		return 0
@@ -99,7 +99,6 @@ func (tx *Tx) ReplaceTimer(s *Session, id *wire.TimerID, t *wire.Timer) {
 	s.kept += int(one(t.KeepsFailure()) - one(old.KeepsFailure()))
 	stream, oldStream := t.GetState().GetStream(), old.GetState().GetStream()
 	s.parked += int(one(stream.GetParked()) - one(oldStream.GetParked()))
-	s.parkedBytes += int(stream.GetParkedBytes()) - int(oldStream.GetParkedBytes())
 	if t.GetDueUs() != old.GetDueUs() { // each message of a stream rewrites its timer, with the same time
 		tx.findFirstTimer(s)
 	}

@@ -1,122 +1,183 @@
 package state
 
 import (
-	"github.com/cespare/xxhash/v2"
+	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Usage holds the totals of the sessions of one identity, address or API token.
+// Usage is what counts for one user, anonymous address or API token in a cell.
 type Usage struct {
 	Sessions int64
-	// PrivateBytes and SharedBytes are the sizes of the private and of the shared sessions. The quota applies to each
-	// separately, because the other members of a shared session must not be able to fill its opener's quota for private
-	// sessions (P9).
-	PrivateBytes, SharedBytes int64
-	// ParkedBytes is the size of the parked streams. It is not part of the sizes above, because a Write cannot delete the
-	// streams of another session when it needs their space. MayParkStream bounds it.
-	ParkedBytes int64
+	// Bytes counts against the quota: the caller's part of each session, and the caller's messages that wait.
+	Bytes int64
+	// OwnBytes is the part of Bytes that the caller has chosen to store. It omits replies and pushes, and what ticks,
+	// alarms and anonymous guests have added to the caller's sessions.
+	OwnBytes int64
+	// UnreadBytes is the size of the messages that streams hold for the caller. It is not part of Bytes.
+	UnreadBytes int64
 }
 
-// These sums hold the Usage of each identity, address and API token. Their keys are hashes of those names, to keep the
-// sums small with a million users.
+func (u Usage) counts() table.Counts {
+	return table.Counts{u.Sessions, u.Bytes, u.OwnBytes, u.UnreadBytes}
+}
+
+func usageFrom(n table.Counts) Usage { return Usage{n[0], n[1], n[2], n[3]} }
+
+// usageID is the id of the sum that holds each caller's Usage, under its encoded wire.CallerKey. Sessions, payments and
+// messages all add to it, so the check of a quota reads one entry.
+const usageID = 33
+
 var (
-	usageOfIdentity = &table.Sum[Session]{ID: 33, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
-		if s.Identity == "" {
-			return nil, table.Counts{}
+	usageOfOpener = &table.Sum[Session]{ID: usageID, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
+		switch {
+		case s.Identity != "":
+			return callerKey(k, wire.UserKey(s.Identity)), s.openerUsage().counts()
+		case len(s.Address) > 0:
+			return append(append(k, byte(wire.CallerAddress)), s.Address...), s.openerUsage().counts()
 		}
-		return k.Uint(xxhash.Sum64String(s.Identity)), s.usage(!s.Shared, s.Shared)
+		return nil, table.Counts{}
 	}}
-	usageOfAddress = &table.Sum[Session]{ID: 34, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
-		if len(s.Address) == 0 {
-			return nil, table.Counts{}
-		}
-		return k.Uint(xxhash.Sum64(s.Address)), s.usage(!s.Shared, s.Shared)
-	}}
-	// usageOfToken counts each session's bytes as both private and shared, so that one limit applies to all sessions of
-	// an API token.
-	usageOfToken = &table.Sum[Session]{ID: 36, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
+	// A session counts whole for the API token that has opened it, whoever writes to it.
+	usageOfToken = &table.Sum[Session]{ID: usageID, Extends: true, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
 		if s.Token == "" {
 			return nil, table.Counts{}
 		}
-		return k.Uint(xxhash.Sum64String(s.Token)), s.usage(true, true)
+		u := Usage{Sessions: 1, Bytes: int64(s.Bytes() - s.unreadBytes)}
+		if s.Identity == "" {
+			u.UnreadBytes = s.OpenerUnreadBytes()
+		}
+		return callerKey(k, s.TokenKey()), u.counts()
 	}}
+	usageOfSender = &table.Sum[wire.Message]{
+		ID:      usageID,
+		Extends: true,
+		Term: func(k table.Key, m *wire.Message) (table.Key, table.Counts) {
+			if len(m.GetUser()) == 0 {
+				return nil, table.Counts{}
+			}
+			bytes := int64(MessageCharge(m))
+			return append(k, m.GetUser()...), Usage{Bytes: bytes, OwnBytes: bytes}.counts()
+		},
+	}
 )
 
-func (s *Session) usage(asPrivate, asShared bool) table.Counts {
-	bytes := int64(s.Bytes() - s.parkedBytes)
-	return table.Counts{1, bytes * one(asPrivate), bytes * one(asShared), int64(s.parkedBytes + s.parked*wire.StreamRecordBytes)}
+func callerKey(k table.Key, c wire.CallerKey) table.Key { return append(k, byte(c.Kind)).Tail(c.Name) }
+
+// Opener returns the user who has opened the session, or the address of an anonymous opener. It returns the zero key if
+// the application has opened the session without naming a user.
+func (s *Session) Opener() wire.CallerKey {
+	if s.Identity == "" && len(s.Address) > 0 {
+		return wire.CallerKey{Kind: wire.CallerAddress, Name: string(s.Address)}
+	}
+	return wire.UserKey(s.Identity)
 }
 
-// Allowance is the quota of one identity, address or API token, with its usage. Quota is nil if there is no limit.
+// TokenKey returns the key of the API token that has opened the session, or the zero key.
+func (s *Session) TokenKey() wire.CallerKey {
+	if s.Token == "" {
+		return wire.CallerKey{}
+	}
+	return wire.CallerKey{Kind: wire.CallerToken, Name: s.Token}
+}
+
+// openerUsage returns the part of the session for which nobody else pays.
+func (s *Session) openerUsage() Usage {
+	return Usage{
+		Sessions:    one(s.Sponsor.IsZero()),
+		Bytes:       int64(max(0, s.Bytes()-s.unreadBytes-s.paidBytes)),
+		OwnBytes:    int64(max(0, s.StoredBytes()-s.paidBytes-s.imposedBytes)),
+		UnreadBytes: s.OpenerUnreadBytes(),
+	}
+}
+
+// OpenerUnreadBytes returns what the session adds to its opener's Usage.UnreadBytes.
+func (s *Session) OpenerUnreadBytes() int64 {
+	return int64(s.unreadBytes - s.paidUnreadBytes + s.parked*wire.StreamRecordBytes)
+}
+
+// UsageOf returns what counts for a user, an anonymous address or an API token.
+func (r *Reader) UsageOf(c wire.CallerKey) Usage {
+	return usageFrom(usageOfOpener.Get(r, callerKey(table.NewKey(), c)))
+}
+
+// Allowance is a caller's quota with its usage. It is the zero value for a caller without a quota.
 type Allowance struct {
 	Quota *wire.Quota
 	Usage
 }
 
-func (r *Reader) allowance(q *wire.Quota, sum *table.Sum[Session], hash uint64) Allowance {
-	n := sum.Get(r, table.NewKey().Uint(hash))
-	return Allowance{q, Usage{n[0], n[1], n[2], n[3]}}
+// Allowance returns the quota and the usage of a user, an anonymous address or an API token.
+func (r *Reader) Allowance(c wire.CallerKey) Allowance {
+	var quota *wire.Quota
+	switch c.Kind {
+	case wire.CallerUser:
+		quota = r.cluster.GetIdentityQuota()
+	case wire.CallerAddress:
+		quota = r.cluster.GetAddressQuota()
+	case wire.CallerToken:
+		quota = r.APITokenByName(c.Name).GetQuota()
+	}
+	if quota == nil {
+		return Allowance{}
+	}
+	return Allowance{quota, r.UsageOf(c)}
 }
 
-// Allowances returns the quota and the usage of an identity, and those of a network address. An empty identity or
-// address has no limit.
-func (r *Reader) Allowances(identity string, address []byte) (ofIdentity, ofAddress Allowance) {
-	if q := r.cluster.GetIdentityQuota(); q != nil && identity != "" {
-		ofIdentity = r.allowance(q, usageOfIdentity, xxhash.Sum64String(identity))
+// OpenerAllowance returns the Allowance of a session's opener.
+func (r *Reader) OpenerAllowance(s *Session) Allowance {
+	if s.Identity == "" && r.cluster.GetAddressQuota() == nil { // saves each anonymous Write a copy of the address
+		return Allowance{}
 	}
-	if q := r.cluster.GetAddressQuota(); q != nil && len(address) > 0 {
-		ofAddress = r.allowance(q, usageOfAddress, xxhash.Sum64(address))
-	}
-	return ofIdentity, ofAddress
-}
-
-// TokenAllowance returns the quota and the usage of the API token with the given name. There is no limit if no token
-// has that name.
-func (r *Reader) TokenAllowance(name string) Allowance {
-	if name != "" {
-		if q := r.APITokenByName(name).GetQuota(); q != nil {
-			return r.allowance(q, usageOfToken, xxhash.Sum64String(name))
-		}
-	}
-	return Allowance{}
-}
-
-// WouldBeExceeded reports whether adding the given numbers of sessions and bytes would exceed the quota. shared says
-// whether the bytes are added to a shared session, which counts separately from private ones.
-func (a Allowance) WouldBeExceeded(sessions, bytes int, shared bool) bool {
-	used := a.PrivateBytes
-	if shared {
-		used = a.SharedBytes
-	}
-	return a.Quota.GetSessions() > 0 && sessions > 0 && uint64(a.Sessions)+uint64(sessions) > a.Quota.GetSessions() ||
-		a.Quota.GetBytes() > 0 && bytes > 0 && uint64(used)+uint64(bytes) > a.Quota.GetBytes()
-}
-
-// WouldExceedQuota reports whether more bytes in a session would exceed the quota of its identity, address or token.
-func (r *Reader) WouldExceedQuota(s *Session, bytes int) bool {
-	if bytes <= 0 {
-		return false
-	}
-	ofIdentity, ofAddress := r.Allowances(s.Identity, s.Address)
-	return ofIdentity.WouldBeExceeded(0, bytes, s.Shared) || ofAddress.WouldBeExceeded(0, bytes, s.Shared) ||
-		r.TokenAllowance(s.Token).WouldBeExceeded(0, bytes, s.Shared)
-}
-
-// MayParkStream reports whether a session would be within its quotas if parked streams counted too. A stream counts until
-// it is parked, so this bounds the parked streams by the size of the quota (P9).
-func (r *Reader) MayParkStream(session string) bool {
-	s := r.Header(session)
-	if s == nil {
-		return false
-	}
-	fits := func(a Allowance) bool { return !a.WouldBeExceeded(0, int(a.ParkedBytes), s.Shared) }
-	ofIdentity, ofAddress := r.Allowances(s.Identity, s.Address)
-	return fits(ofIdentity) && fits(ofAddress) && fits(r.TokenAllowance(s.Token))
+	return r.Allowance(s.Opener())
 }
 
 // Quotas returns the quota per identity and the quota per address. Each is nil if unset.
 func (r *Reader) Quotas() (identity, address *wire.Quota) {
 	return r.cluster.GetIdentityQuota(), r.cluster.GetAddressQuota()
+}
+
+// UserUsage is the Usage of the user with an identity.
+type UserUsage struct {
+	Identity string
+	Usage
+}
+
+// Users returns up to limit users for whom anything counts in this cell, in the order of their identities, beginning
+// behind the identity after.
+func (r *Reader) Users(after string, limit int) (users []UserUsage) {
+	for name, n := range usageOfOpener.Scan(r, table.Range{Prefix: table.Key{byte(wire.CallerUser)}, From: table.Key(after).Next()}) {
+		if len(users) >= limit {
+			break
+		}
+		users = append(users, UserUsage{string(name), usageFrom(n)})
+	}
+	return users
+}
+
+// UserSession is a session that counts for a user.
+type UserSession struct {
+	ID    string
+	Bytes int64 // the user's part of the session
+	// Opened is set if the user is the session's opener, or if it has none and the user's message has opened it.
+	Opened bool
+}
+
+// SessionsOfUser returns up to limit sessions of this cell that count for a user, in the order of their ids, beginning
+// behind the id after.
+func (r *Reader) SessionsOfUser(identity, after string, limit int) (list []UserSession) {
+	ids := r.paidSessions(identity, after, limit)
+	ids = appendPage(ids, Page{After: after, Limit: limit}, r, sessionsByIdentity, table.NewKey().Text(identity), anyID)
+	slices.Sort(ids)
+	for _, id := range ids[:min(len(ids), max(limit, 0))] {
+		s := r.Header(id)
+		if s.Identity == identity {
+			list = append(list, UserSession{id, s.openerUsage().Bytes, true})
+			continue
+		}
+		p := r.findPayment(s, wire.UserKey(identity))
+		list = append(list, UserSession{id, int64(p.bytes), p.isSponsor && s.Identity == ""})
+	}
+	return list
 }

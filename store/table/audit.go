@@ -195,6 +195,9 @@ func (t *Table[V]) subtractDerived(a *audit) error {
 		}
 	}
 	for _, s := range t.Sums {
+		if s.Extends {
+			continue
+		}
 		if err := a.subtractDerived(s.ID, func(key, value []byte) uint64 { return countsChecksum(key, decodeCounts(value)) }); err != nil {
 			return err
 		}

@@ -70,7 +70,7 @@ func (c *Coder) decodeUint(p *uint64) {
 
 // Number encodes or decodes a number that is not negative, such as a count or an enum. Decoding fails if the stored
 // number does not fit T.
-func Number[T ~int | ~int32 | ~uint32](c *Coder, p *T) {
+func Number[T ~uint8 | ~int | ~int32 | ~uint32](c *Coder, p *T) {
 	v := uint64(*p)
 	c.Uint(&v)
 	if c.decoding {

@@ -58,6 +58,8 @@ type Counts [4]int64
 // the number of sessions of each owner. Put and Delete keep the totals up to date.
 type Sum[V any] struct {
 	ID byte
+	// Extends is set if the rows add to the totals of another Sum with the same ID, which may belong to another table.
+	Extends bool
 	// Term returns what one row contributes: the key of its group, appended to k, and the numbers to add to the group's
 	// totals. It returns a nil key to leave the row out.
 	Term func(k Key, v *V) (Key, Counts)

@@ -101,7 +101,9 @@ func Declare[V any](t *Table[V]) *Table[V] {
 		claimID(x.ID, "an index of "+t.Name)
 	}
 	for _, s := range t.Sums {
-		claimID(s.ID, "a sum of "+t.Name)
+		if !s.Extends {
+			claimID(s.ID, "a sum of "+t.Name)
+		}
 	}
 	byID[t.ID], tables = t, nil
 	for _, d := range byID {

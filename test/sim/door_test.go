@@ -45,7 +45,10 @@ func handleDoor(m *handlers.Mux) {
 		if _, banned := tx.Get(tx.Identity().Name); banned {
 			return []byte("banned"), nil
 		}
-		return nil, nil
+		if tx.Delete("visit") { // the guest pays for this key, and is refunded
+			return nil, nil
+		}
+		return nil, tx.Put("visit", nil)
 	})
 }
 

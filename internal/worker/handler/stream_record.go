@@ -211,7 +211,6 @@ func (tx *Tx) ParkStream(id string) {
 		change.DueUs = 0
 		change.AfterUs = microseconds(wire.StreamRetention)
 		change.State.Stream.Parked = true
-		change.State.Stream.ParkedBytes = tx.streamList(id).GetBytes()
 	}
 }
 

@@ -56,7 +56,7 @@ func (t *Table) ReleaseAbandoned() (hasMarked bool) {
 func (t *Table) UrgentSteps() (steps []Step) {
 	for _, s := range t.streams {
 		if s.isAbandoned && s.release != nil {
-			steps = append(steps, Step{Timer: s.timer.GetId(), Release: s.release})
+			steps = append(steps, Step{Timer: s.timer.GetId(), Identity: s.record.GetIdentity(), Release: s.release})
 		}
 	}
 	return steps

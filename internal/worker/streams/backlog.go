@@ -1,12 +1,14 @@
 package streams
 
-import "github.com/baton-cluster/baton/internal/wire"
+import (
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
 
 const (
 	// trimBytesMin is the size of acknowledged pieces that is worth a Write to delete them.
 	trimBytesMin = 64 << 10
-	// shedBytesMin is the smallest backlog for which a stream closes when its session has no space.
-	shedBytesMin = 256 << 10
 )
 
 // isCongested reports whether the session holds so many answers for the client that it takes no further message of that
@@ -46,7 +48,7 @@ func (t *Table) releaseSlowReaders() {
 }
 
 // SaveSpace makes the streams delete each piece as soon as its client has it, and asks the clients which pieces they
-// have. Otherwise delivered pieces could fill the rest of a quota for good.
+// have. Otherwise delivered pieces could fill the rest of a session for good.
 func (t *Table) SaveSpace() {
 	for _, s := range t.streams {
 		if !s.savesSpace && s.follower != nil && s.received < s.follower.sent {
@@ -61,7 +63,7 @@ func (t *Table) SaveSpace() {
 func (t *Table) Shed() bool {
 	var largest *stream
 	for _, s := range t.streams {
-		if s.backlog() >= shedBytesMin && (largest == nil || s.backlog() > largest.backlog()) {
+		if s.backlog() >= wire.StreamShedBytesMin && (largest == nil || s.backlog() > largest.backlog()) {
 			largest = s
 		}
 	}
@@ -69,4 +71,14 @@ func (t *Table) Shed() bool {
 		largest.releaseAs(endTooSlow)
 	}
 	return largest != nil
+}
+
+// ReleaseLists marks the streams with the given lists for release, because their readers have too many unread bytes in
+// all sessions together.
+func (t *Table) ReleaseLists(names []string) {
+	for _, s := range t.streams {
+		if s.backlog() > 0 && slices.Contains(names, s.listName) {
+			s.releaseAs(endTooSlow)
+		}
+	}
 }

@@ -1,0 +1,60 @@
+package batontest_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/batontest"
+	"github.com/baton-cluster/baton/handlers"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// A guest's call sets an alarm, which starts a task, whose result sends a message, whose handler stores an item.
+func TestWorkPassesItsUserOn(t *testing.T) {
+	begin := baton.Method[none, none]("begin")
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		handlers.Handle(mux, begin, func(tx *handlers.Tx, _ none) (none, error) {
+			return none{}, tx.SetAlarm("start", time.Now().Add(time.Minute), nil)
+		})
+		work := func(*handlers.TaskCtx, none) (none, error) { return none{}, nil }
+		task := handlers.Task(mux, "work", work, func(tx *handlers.Tx, _ none, _ error) error {
+			return storeItem.Send(tx, "archive", none{})
+		})
+		mux.OnAlarm(func(tx *handlers.Tx, _ string, _ []byte) error { return task.Start(tx, none{}) })
+		handlers.Handle(mux, storeItem, func(tx *handlers.Tx, _ none) (none, error) {
+			return none{}, tx.Put("item", make([]byte, 10_000))
+		})
+		return mux
+	}
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		c.Open("bob", baton.OpenOptions{ID: "archive"})
+		batontest.Call(c.Join("eve", c.Open("ada", baton.OpenOptions{Shared: true})), begin, none{})
+		c.RestartNodes()
+		c.AdvanceWithPolls(2 * time.Minute)
+		c.Log().View(func(st *store.Reader) {
+			if got := st.SessionsOfUser("eve", "", 10); len(got) != 1 || got[0].ID != "archive" || got[0].Bytes < 10_000 {
+				t.Errorf("these sessions count for Eve: %v", got)
+			}
+		})
+	})
+}
+
+func TestReaderWithTooManyUnreadBytesLosesAStream(t *testing.T) {
+	for _, name := range []string{"ada", "guest"} {
+		batontest.Run(t, newDownloadMux, func(t *testing.T, c *batontest.Cluster) {
+			limits := &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 1 << 20}}
+			c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: limits}})
+			for i := range 4 { // the least limit has space for three
+				ada := c.Open("ada", baton.OpenOptions{Shared: true})
+				reader := c.Join(name, ada)
+				openDownload(t, reader)
+				reader.Drop()
+				batontest.Call(ada, sendUnread, none{})
+				wantUnread(t, c, ada, i < 3)
+			}
+		})
+	}
+}

@@ -1,0 +1,163 @@
+package store
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+const userQuota = 100_000
+
+// newRoom returns a store with quotas, in which Ada has opened the shared session s.
+func newRoom(t *testing.T) *harness {
+	h := newHarness(t)
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Sessions: 3, Bytes: userQuota}}))
+	h.ok(with(as("ada", 0, h.openCmd("s", "w1")), func(c *wire.Command) { c.GetOpen().Shared = true }))
+	return h
+}
+
+// causedBy names the user of a Write to a session of Ada, as the owner does.
+func causedBy(user string, c *wire.Command) *wire.Command {
+	w, key := c.GetWrite(), wire.UserKey(user).Encode()
+	w.ByOpener = user == "ada"
+	if !w.ByOpener {
+		w.User = key
+	}
+	for _, m := range w.Sends {
+		m.User = key
+	}
+	return c
+}
+
+func sized(key string, bytes int) *wire.Change {
+	return &wire.Change{Key: key, Value: make([]byte, bytes-state.EntryBytes(key, nil))}
+}
+
+func (h *harness) changeBy(user string, changes ...*wire.Change) *wire.Command {
+	return causedBy(user, h.hookCmd(func(w *wire.Write) { w.Changes = changes }))
+}
+
+func (h *harness) sendBy(user string, m *wire.Message) *wire.Command {
+	return causedBy(user, h.hookCmd(func(w *wire.Write) { w.Sends = []*wire.Message{m} }))
+}
+
+func (h *harness) usage(user string) Usage { return h.s.UsageOf(wire.UserKey(user)) }
+
+func (h *harness) wantBytes(user string, want int64) {
+	h.t.Helper()
+	if got := h.usage(user).Bytes; got != want {
+		h.t.Fatalf("%d bytes count for %s, want %d", got, user, want)
+	}
+}
+
+// P9: neither a guest nor the opener can use up the quota of the other.
+func TestWhoeverAddsBytesPays(t *testing.T) {
+	h := newRoom(t)
+	empty := h.usage("ada").Bytes
+	h.ok(h.changeBy("eve", sized("eve", userQuota)))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.changeBy("eve", put("more", "")))
+	h.ok(h.changeBy("eve", sized("eve", userQuota)))
+	h.ok(h.changeBy("ada", sized("ada", userQuota-int(empty))))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.changeBy("ada", put("more", "")))
+	h.ok(h.changeBy("bob", sized("bob", 1000)))
+	h.ok(h.changeBy("cy", sized("cy", 1000)))
+	if got := h.s.SessionsOfUser("eve", "", 10); !slices.Equal(got, []UserSession{{ID: "s", Bytes: userQuota}}) {
+		t.Errorf("Eve's sessions are %v", got)
+	}
+	if got := h.s.Users("ada", 1); len(got) != 1 || got[0].Identity != "bob" || len(h.s.SessionsOfUser("eve", "s", 10)) > 0 {
+		t.Errorf("the page after Ada is %v, or Eve's sessions repeat", got)
+	}
+
+	h.ok(h.changeBy("bob", sized("eve", userQuota-5000)))
+	h.wantBytes("bob", 0)
+	h.wantBytes("eve", userQuota-4000)
+	h.wantBytes("cy", 1000)
+	h.wantBytes("ada", userQuota)
+	h.ok(h.closeCmd("s"))
+	if got := h.s.Users("", 10); len(got) > 0 {
+		t.Errorf("after the close, this still counts: %v", got)
+	}
+}
+
+func TestPaymentsAddUpToTheSession(t *testing.T) {
+	h, rng := newRoom(t), rand.New(rand.NewPCG(1, 2))
+	users := []string{"", "ada", "bob", "cy", "eve"}
+	for range 200 {
+		change := sized(fmt.Sprint(rng.IntN(4)), 100<<rng.IntN(8))
+		if rng.IntN(3) == 0 {
+			change = del(change.Key)
+		}
+		h.ok(h.changeBy(users[rng.IntN(len(users))], change))
+		h.wantBytes("ada", int64(h.row("s").Bytes)-h.usage("bob").Bytes-h.usage("cy").Bytes-h.usage("eve").Bytes)
+	}
+}
+
+func TestRepliesOfGuestsCannotFillTheOpener(t *testing.T) {
+	h := newRoom(t)
+	h.ok(as("eve", 0, h.attachCmd("s", "c", 1)))
+	call := func(seq uint64, replyBytes int) *wire.Command {
+		c := h.writeCmd("s", "c", seq, seq-1)
+		c.GetWrite().GetClient().Ack = 1
+		c.GetWrite().Reply.Payload = make([]byte, replyBytes)
+		return causedBy("eve", c)
+	}
+	h.ok(h.changeBy("eve", sized("eve", userQuota)))
+	h.ok(call(1, 100))
+	h.wantBytes("eve", userQuota)
+	before := h.usage("ada").Bytes
+	h.ok(call(2, userQuota*9/10))
+	h.wantBytes("ada", before)
+	h.refuse(wire.Code_QUOTA_EXCEEDED, call(3, userQuota*9/10))
+}
+
+func TestTicksLeaveTheOpenerAQuarter(t *testing.T) {
+	h := newRoom(t)
+	h.ok(h.changeBy("", sized("tick", userQuota-int(h.usage("ada").Bytes))))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.changeBy("", put("more", "")))
+	h.ok(as("ada", 0, h.openCmd("diary", "w1")))
+	h.ok(h.changeBy("ada", sized("a", userQuota/5)))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.changeBy("ada", sized("b", userQuota/5)))
+}
+
+func TestWorkOfAGuestAtTheQuota(t *testing.T) {
+	h := newRoom(t)
+	run := func(id *wire.TimerID, everyUS uint64, change *wire.Change) *wire.Command {
+		set := &wire.TimerChange{Id: id, State: &wire.TimerState{EveryUs: everyUS}}
+		h.ok(h.hookCmd(func(w *wire.Write) { w.Timers = []*wire.TimerChange{set} }))
+		h.tick(second)
+		c := h.changeBy("eve", change)
+		c.GetWrite().Origin = fromTimer(h.s.Timer(h.s.Header("s"), id))
+		return c
+	}
+	alarm, task := &wire.TimerID{Name: "alarm"}, wire.TaskTimer("task", "")
+	h.ok(run(alarm, second, sized("repeated", 1000)))
+	h.wantBytes("eve", 0)
+	h.ok(run(task, 0, sized("result", 2*userQuota)))
+	full := h.usage("eve").Bytes
+	h.refuse(wire.Code_QUOTA_EXCEEDED, run(task, 0, sized("more", 1000)))
+	h.ok(run(alarm, 0, sized("sold", 1000)))
+	h.wantBytes("eve", full)
+}
+
+func TestMessagesCountForTheirUser(t *testing.T) {
+	h := newRoom(t)
+	for i := range 4 {
+		m := opening(fmt.Sprint("inbox", i), "")
+		m.Open.Identity = "bob"
+		h.ok(h.sendBy("eve", m))
+	}
+	if h.s.HasSession("inbox3") || h.usage("eve").Sessions != 3 || h.usage("bob") != (Usage{}) {
+		t.Fatalf("Eve has %+v, and Bob %+v", h.usage("eve"), h.usage("bob"))
+	}
+	letter := func(bytes int) *wire.Command {
+		return h.sendBy("eve", &wire.Message{To: "inbox0", Method: "m", Payload: make([]byte, bytes)})
+	}
+	h.ok(letter(userQuota / 2))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, letter(userQuota/2))
+	h.ok(h.changeBy("eve", sized("rest", userQuota-int(h.usage("eve").Bytes))))
+	h.ok(letter(100)) // it may ask for a deletion
+}

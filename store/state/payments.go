@@ -1,0 +1,142 @@
+package state
+
+import (
+	"math/bits"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/table"
+)
+
+// payersMax bounds the users who pay for parts of one session, because the command that ends the session visits them all (S6).
+const payersMax = 10_000
+
+// payment is the part of a session that counts for a user who is not its opener. An empty payment is not stored.
+type payment struct {
+	session       string
+	payer         wire.CallerKey
+	bytes, unread int  // as in Usage
+	isSponsor     bool // see Session.Sponsor
+}
+
+func (p *payment) exists() bool { return p.bytes > 0 || p.unread > 0 || p.isSponsor }
+
+var payments = table.Declare(&table.Table[payment]{
+	ID: 180, Name: "payments", InSpace: true,
+	Key: func(k table.Key, p *payment) table.Key { return callerKey(k, p.payer) },
+	Code: func(p *payment, c *table.Coder) {
+		if key, ok := c.Decoding(); ok {
+			p.payer = wire.DecodeCallerKey(key)
+		}
+		c.String(&p.session)
+		table.Number(c, &p.bytes)
+		table.Number(c, &p.unread)
+		c.Bool(&p.isSponsor)
+	},
+	Valid:   (*payment).exists,
+	Indexes: []*table.Index[payment]{paymentsBySize, paymentsByUser},
+	Sums: []*table.Sum[payment]{{ID: usageID, Extends: true, Term: func(k table.Key, p *payment) (table.Key, table.Counts) {
+		return callerKey(k, p.payer), Usage{one(p.isSponsor), int64(p.bytes), int64(p.bytes), int64(p.unread)}.counts()
+	}}},
+})
+
+var (
+	// paymentsBySize has the largest payments first. It orders them only by powers of two, so that few Writes change it.
+	paymentsBySize = &table.Index[payment]{ID: 181, PerSpace: true, Key: func(k table.Key, p *payment) table.Key {
+		if p.bytes == 0 {
+			return nil
+		}
+		return k.Uint(uint64(bits.LeadingZeros64(uint64(p.bytes))))
+	}}
+	paymentsByUser = &table.Index[payment]{ID: 182, Key: func(k table.Key, p *payment) table.Key {
+		if p.payer.Kind != wire.CallerUser {
+			return nil
+		}
+		return k.Text(p.payer.Name).Text(p.session)
+	}}
+)
+
+// findPayment returns what a user pays of a session, which may be nothing.
+func (r *Reader) findPayment(s *Session, payer wire.CallerKey) *payment {
+	if p := payments.In(&s.Rows).Get(r, callerKey(table.NewKey(), payer)); p != nil {
+		return p
+	}
+	return &payment{session: s.ID, payer: payer}
+}
+
+// paidSessions returns a page of the ids of the sessions in which a user has a payment.
+func (r *Reader) paidSessions(identity, after string, limit int) (ids []string) {
+	for key := range paymentsByUser.Scan(r, table.Range{Prefix: table.NewKey().Text(identity), From: table.NewKey().Text(after)}) {
+		if len(ids) >= limit {
+			break
+		}
+		if id, _ := key.CutText(); id != after {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// CanPay reports whether a caller pays for what it adds to a session, instead of the opener. An anonymous caller does
+// so only if addresses have a quota, and no user has opened the session.
+func (r *Reader) CanPay(s *Session, c wire.CallerKey) bool {
+	hasQuota := c.Kind == wire.CallerUser || c.Kind == wire.CallerAddress && s.Identity == "" && r.cluster.GetAddressQuota() != nil
+	return hasQuota && c != s.Opener() && (s.payers < payersMax || r.findPayment(s, c).exists())
+}
+
+// pay adds to a payment. It returns the change of the payment's bytes, which never fall below zero.
+func (tx *Tx) pay(s *Session, payer wire.CallerKey, bytes, unread int) int {
+	if bytes == 0 && unread == 0 {
+		return 0
+	}
+	p := tx.findPayment(s, payer)
+	existed := p.exists()
+	bytes = max(bytes, -p.bytes)
+	p.bytes += bytes
+	p.unread += unread
+	p.isSponsor = payer == s.Sponsor
+	s.paidBytes += bytes
+	s.paidUnreadBytes += unread
+	s.payers += int(one(p.exists()) - one(existed))
+	if p.exists() {
+		payments.In(&s.Rows).Put(tx, p)
+	} else if existed {
+		payments.In(&s.Rows).Delete(tx, p)
+	}
+	return bytes
+}
+
+// ChargeGuest records that a caller who CanPay has made a session grow by so many bytes. If the session has shrunk,
+// that caller is refunded first, then the largest payers, and the opener last.
+func (tx *Tx) ChargeGuest(s *Session, guest wire.CallerKey, grown int) {
+	if s.paidBytes+grown > s.StoredBytes() { // guests have paid for replies or pushes, which may have been acknowledged since
+		grown = min(grown, s.Bytes()-s.unreadBytes-s.paidBytes)
+	}
+	tx.refundLargest(s, tx.pay(s, guest, grown, 0)-grown)
+}
+
+// ChargeOpener records that StoredBytes has grown by so many bytes, for which no guest pays. isOwn says whether the
+// opener has caused that. If the session has shrunk, the opener is refunded first, and then the largest payers.
+func (tx *Tx) ChargeOpener(s *Session, grown int, isOwn bool) {
+	if !isOwn {
+		s.imposedBytes += grown
+	}
+	if s.imposedBytes == 0 && s.paidBytes == 0 {
+		return
+	}
+	rest := s.StoredBytes() - s.paidBytes
+	s.imposedBytes = max(0, min(s.imposedBytes, rest))
+	tx.refundLargest(s, min(-grown, -rest))
+}
+
+// refundLargest takes up to so many bytes off the largest payments of a session.
+func (tx *Tx) refundLargest(s *Session, bytes int) {
+	for bytes > 0 {
+		key, ok := paymentsBySize.First(tx, paymentsBySize.In(&s.Rows))
+		if !ok {
+			return
+		}
+		_, key = key.CutUint() // the size
+		_, key = key.CutUint() // the space
+		bytes += tx.pay(s, wire.DecodeCallerKey(key), -bytes, 0)
+	}
+}
