@@ -21,6 +21,7 @@ var eraseRemains = []string{
 	"backups, until they are pruned",
 	"the data directories of nodes that have left the cluster, until you wipe them",
 	"the replies and pushes of open sessions, until a client has received them or for up to 10 minutes",
+	"the messages of streams whose clients are away or have not received them",
 	"the ids of sessions that ended in the last 10 minutes, until the next erasure",
 	"the names of sessions and users in revocations, in audit records and in the nodes' log output",
 }

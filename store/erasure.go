@@ -10,7 +10,7 @@ import (
 // from its own files what was deleted up to the sweep's last entry.
 
 func init() {
-	declare((*wire.Command).GetBeginErasure, applyBeginErasure, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
+	declare((*wire.Command).GetBeginErasure, applyBeginErasure, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 	declare((*wire.Command).GetSweepErasure, applySweepErasure, properties{4, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
@@ -33,6 +33,7 @@ func applyBeginErasure(tx *state.Tx, c *wire.BeginErasure, _ *wire.Result) {
 		Begun: tx.Position(), BegunUs: tx.TimeUS(), CutoffUs: state.TimeLeft(tx.EntryTimeUS(), c.GetSpareUs()),
 		Swept: old.GetSwept(), SweptUs: old.GetSweptUs(), SweptIndex: old.GetSweptIndex(),
 	})
+	tx.Emit(Event{Kind: EventErasure})
 }
 
 // applySweepErasure does one bounded step of an erasure's present stage, and goes on to the next stage when that one is

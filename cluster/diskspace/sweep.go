@@ -22,7 +22,8 @@ const (
 	// erasureCheckEvery is how often the Sweeper and each Reclaimer check whether they have work to do for an erasure.
 	erasureCheckEvery = time.Second
 	// sweepDelay is how long the Sweeper waits before it starts to remove stored replies and pushes. Meanwhile,
-	// requests that were in flight still get their replies, and listeners their pushes.
+	// requests that were in flight still get their replies and listeners their pushes, and streams delete the messages
+	// that they have delivered.
 	sweepDelay = 2 * time.Second
 	// sweepPause is the pause between two SweepErasure commands, so that a sweep does not crowd out other writes.
 	sweepPause = 10 * time.Millisecond

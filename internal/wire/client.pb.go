@@ -2707,7 +2707,7 @@ type StreamOutput struct {
 	Pieces        [][]byte               `protobuf:"bytes,4,rep,name=pieces,proto3" json:"pieces,omitempty"`                         // each a StreamPiece
 	End           *StreamEnd             `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`                               // set if the stream has closed, and no piece follows this frame
 	Released      bool                   `protobuf:"varint,6,opt,name=released,proto3" json:"released,omitempty"`                    // the session keeps nothing more for the client, which may forget the stream; end is set
-	AckWanted     bool                   `protobuf:"varint,7,opt,name=ack_wanted,json=ackWanted,proto3" json:"ack_wanted,omitempty"` // the session is short of space, so the client sends a StreamInput at once
+	AckWanted     bool                   `protobuf:"varint,7,opt,name=ack_wanted,json=ackWanted,proto3" json:"ack_wanted,omitempty"` // the owner wants to delete pieces, so the client sends a StreamInput at once
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -191,6 +191,21 @@ func TestBacklogGivesWayToACall(t *testing.T) {
 	})
 }
 
+func TestErasureDeletesOnlyDeliveredPieces(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c, id := newStreamWorld(t)
+		c.say(id, 1, 3, 0)
+		c.awaitTaken(1)
+		w.must(&wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
+		c.streamOutput((*wire.StreamOutput).GetAckWanted)
+		c.sendInput(&wire.StreamInput{Stream: id, Received: 2})
+		w.run(time.Second)
+		if list := w.row("s").GetCollections()[0]; list.GetCount() != 1 {
+			t.Errorf("the stream keeps %v, want only its third piece", list)
+		}
+	})
+}
+
 // TestDeliveredPiecesGiveWay: the session has space for fewer pieces than are usually trimmed at once.
 func TestDeliveredPiecesGiveWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

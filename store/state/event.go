@@ -44,6 +44,8 @@ const (
 	EventOutgoingMessage
 	// EventInherited means that Event.Worker has taken over sessions with attached clients in a failover.
 	EventInherited
+	// EventErasure means that an erasure of deleted data has begun.
+	EventErasure
 )
 
 // Event notifies subscribers that part of the state changed and should be read again.

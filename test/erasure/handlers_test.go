@@ -41,6 +41,7 @@ var (
 	list  = handlers.List[string]("list")
 	items = handlers.Map[string]("map")
 	news  = baton.Topic[string]("news")
+	echo = baton.Stream[string, string, string]("echo")
 )
 
 // countWork counts the alarms, messages and tasks that have taken effect, in the key "done".
@@ -88,6 +89,10 @@ func newMux() *handlers.Mux {
 
 	handle("send", func(tx *handlers.Tx, in input) error { return method("receive").Send(tx, in.Name, in) })
 	handle("receive", func(tx *handlers.Tx, _ input) error { return countWork(tx) })
+
+	handlers.HandleStream(mux, echo, handlers.StreamHooks[string, string, string]{
+		Open: func(_ *handlers.Tx, s *handlers.Stream[string], text string) error { return s.Send(text) },
+	})
 
 	handleAlarms(mux, handle)
 	handleTasks(mux, handle)

@@ -38,6 +38,7 @@ func (c *cluster) store() *batch {
 	b.storeListings()
 	b.storeReplies()
 	b.storePushes()
+	b.storeInOpenStream()
 	b.storeAlarms()
 	b.storeMessages()
 	b.storeTasks()
@@ -178,6 +179,14 @@ func (b *batch) storePushes() {
 	b.call(room, "publish", input{Value: b.short("push in a history")})
 	b.call(room, "whisper", input{Name: "ada", Value: b.short("private push")})
 	b.later(func() { b.must(room.Destroy(b.ctx)) })
+}
+
+// storeInOpenStream needs no deletion: the client has read the only copy, and stays connected.
+func (b *batch) storeInOpenStream() {
+	stream, err := echo.Open(b.ctx, b.open(), b.long("delivered message of an open stream"))
+	b.must(err)
+	_, err = stream.Recv(b.ctx)
+	b.must(err)
 }
 
 func (b *batch) storeAlarms() {

@@ -21,8 +21,11 @@ func (s *stream) needsTrim() bool {
 	if s.list.GetCount() == 0 || s.record.GetParked() || s.received < s.list.First() {
 		return false
 	}
+	if s.savesSpace || s.list.First() <= s.trimUpTo {
+		return true
+	}
 	count := s.received - s.list.First() + 1
-	return s.savesSpace || s.isCongested() || count*s.list.GetBytes()/s.list.GetCount() >= trimBytesMin
+	return s.isCongested() || count*s.list.GetBytes()/s.list.GetCount() >= trimBytesMin
 }
 
 // backlog returns the size of the stream's list, or 0 if the list is about to shrink.
@@ -51,10 +54,25 @@ func (t *Table) releaseSlowReaders() {
 // have. Otherwise delivered pieces could fill the rest of a session for good.
 func (t *Table) SaveSpace() {
 	for _, s := range t.streams {
-		if !s.savesSpace && s.follower != nil && s.received < s.follower.sent {
-			send(s.follower.conn, &wire.StreamOutput{Stream: s.id, Taken: s.follower.toldTaken, AckWanted: true})
+		if !s.savesSpace {
+			s.requestAck()
 		}
 		s.savesSpace = true
+	}
+}
+
+// TrimDelivered is like SaveSpace, but applies only to the pieces that the lists have now.
+func (t *Table) TrimDelivered() {
+	for _, s := range t.streams {
+		s.trimUpTo = s.list.GetLast()
+		s.requestAck()
+	}
+}
+
+// requestAck asks the client which pieces it has, unless it has acknowledged all that were sent.
+func (s *stream) requestAck() {
+	if f := s.follower; f != nil && s.received < f.sent {
+		send(f.conn, &wire.StreamOutput{Stream: s.id, Taken: f.toldTaken, AckWanted: true})
 	}
 }
 

@@ -53,7 +53,7 @@ func (s *stream) isAtEnd() bool {
 // sendFrame sends a stream's next frame. It reports false if the frame would be empty, because no piece could be read.
 func (t *Table) sendFrame(s *stream, read Pieces) bool {
 	f := s.follower
-	out := &wire.StreamOutput{Stream: s.id, Taken: s.record.GetTaken(), AckWanted: s.savesSpace}
+	out := &wire.StreamOutput{Stream: s.id, Taken: s.record.GetTaken(), AckWanted: s.savesSpace || f.sent < s.trimUpTo}
 	if t.maySendPieces(s) {
 		out.First = f.sent + 1
 		cost := 0
