@@ -113,6 +113,8 @@ func TestCommandsKnowTheirCluster(t *testing.T) {
 	nextField(t, out, "mgmt_addr")
 	m.expect(t, exitUsage, "token revoke shop", "2 clusters", "\n  --addr "+addr, status.ClusterID)
 	m.expect(t, exitUsage, "session put cart name Babbage", "2 clusters")
+	m.expect(t, exitUsage, "session close cart", "2 clusters")
+	m.expect(t, exitUsage, "session open --secret-file -", "2 clusters")
 	m.expect(t, exitOK, "export --session cart --from b.snap", "Lovelace") // it needs no cluster
 	m["BATON_ADDR"] = strings.Replace(addr, "127.0.0.1", "localhost", 1)
 	m.expect(t, exitOK, "token revoke shop", status.ClusterID)

@@ -223,8 +223,11 @@ func (u *clientFlags) createOpenToken(ctx context.Context, session string) (toke
 }
 
 // readSessionSecret reads a session's secret from file if that is given, otherwise from
-// BATON_SECRET.
+// BATON_SECRET. It fails without asking if the cluster is in doubt.
 func (con *console) readSessionSecret(ctx context.Context, file string) ([]byte, error) {
+	if err := clusterChoiceOf(ctx).refusal; err != nil {
+		return nil, err
+	}
 	text, _ := con.Env("BATON_SECRET")
 	if file != "" {
 		var err error
