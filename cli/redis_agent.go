@@ -29,7 +29,8 @@ func newAgentCmd(con *console) *cobra.Command {
 		Use:   "agent",
 		Short: "Serve Redis clients beside an application, and hide the death of any node from it",
 		Long: "Runs a small process beside an application that keeps its sessions in Redis. It sends each\n" +
-			"command to a node of the cluster, and to another one if that dies, and each takes effect once.",
+			"command to a node of the cluster, and to another one if that dies, and each takes effect once.\n" +
+			"To replace an agent, start the new one on the same address, and then stop the old one.",
 		Example: "  baton agent --redis 127.0.0.1:6379 --nodes n1:6379,n2:6379,n3:6379",
 		Args:    cobra.NoArgs,
 	}
@@ -76,13 +77,13 @@ func runAgent(ctx context.Context, con *console, a agentFlags) error {
 		}
 		nodes = append(nodes, redis.Remote{Addr: addr, User: a.user, Password: password, PasswordIn: "BATON_REDIS_PASSWORD", TLS: conf})
 	}
-	l, err := net.Listen("tcp", a.listen)
+	// The check comes first, so that an agent with a wrong password takes no client from a running one.
+	if err := redis.CheckLogin(ctx, nodes); err != nil {
+		return localError{fmt.Errorf("the nodes refuse the agent: %w", err)}
+	}
+	l, err := listenShared(ctx, a.listen)
 	if err != nil {
 		return localError{fmt.Errorf("--redis: %w", err)}
-	}
-	if err := redis.CheckLogin(ctx, nodes); err != nil { // clients wait in the listen queue during the check
-		_ = l.Close()
-		return localError{fmt.Errorf("the nodes refuse the agent: %w", err)}
 	}
 	return serveAgent(ctx, con, l, a, nodes, password, level)
 }
