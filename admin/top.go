@@ -33,6 +33,9 @@ type Top struct {
 	WindowUS int64         `json:"window_us"`
 	Sessions []SessionLoad `json:"sessions"` // hottest first
 	Methods  []MethodStats `json:"methods"`  // slowest first, by LatencyUS.P99
+	// Refusals counts the connections, logins and calls that the nodes refused, by error code. Each attempt of a client
+	// counts. The Redis port is left out.
+	Refusals map[string]uint64 `json:"refusals,omitempty"`
 	// Timeline divides the requested window into TopRequest.Steps equal parts, oldest first.
 	Timeline []LoadStep `json:"timeline,omitempty"`
 	// Unreachable names the nodes whose figures are missing.
@@ -43,7 +46,7 @@ type Top struct {
 // only the hottest sessions of each interval.
 type SessionLoad struct {
 	Session   string `json:"session"`
-	Node      string `json:"node"`       // its owner now; empty if it has ended
+	Node      string `json:"node"`       // its owner now, or "(asleep)"; empty if it has ended
 	Calls     uint64 `json:"calls"`      // runs of handlers of all kinds, including queries, but not tasks
 	HandlerUS int64  `json:"handler_us"` // their total duration
 	Bytes     uint64 `json:"bytes"`      // of their inputs and replies

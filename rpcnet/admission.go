@@ -127,7 +127,7 @@ func (s *Server) admitBeforeHandshake(ctx context.Context, info *quic.ClientInfo
 	now := s.cfg.Clock.Now()
 	isRare, ok := s.handshakeRate.take(now, address)
 	if !ok || s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax {
-		s.counts.refused.Add(1)
+		s.countRefusedConn()
 		return nil, errors.New("too many connections")
 	}
 	slot, ok := s.slots.Acquire(now)
@@ -136,7 +136,7 @@ func (s *Server) admitBeforeHandshake(ctx context.Context, info *quic.ClientInfo
 		ok = false
 	}
 	if !ok {
-		s.counts.refused.Add(1)
+		s.countRefusedConn()
 		return nil, errors.New("too many handshakes at once")
 	}
 	if !info.AddrVerified {
@@ -146,7 +146,7 @@ func (s *Server) admitBeforeHandshake(ctx context.Context, info *quic.ClientInfo
 	holding, ok := s.cfg.Budget.Add(connlimit.Conn{Address: address, Bytes: quicConnBytes, Evict: evict})
 	if !ok {
 		s.slots.Release(slot)
-		s.counts.refused.Add(1)
+		s.countRefusedConn()
 		return nil, connlimit.ErrNoSpace
 	}
 	s.countConn(ip, 1)

@@ -51,7 +51,7 @@ func (s *Server) AdmitGatewayConn(remote net.Addr, isProxy bool) (release func()
 		_, ok = s.handshakeRate.take(s.cfg.Clock.Now(), connlimit.AddressOf(remote.String()))
 	}
 	if !ok {
-		s.counts.refused.Add(1)
+		s.countRefusedConn()
 		return nil, false
 	}
 	s.countConn(ip, 1)

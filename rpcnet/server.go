@@ -46,7 +46,6 @@ type Server struct {
 	connCount     int
 	handshakeRate handshakeRate
 	refusalRate   tokenBucket
-	denials       map[wire.Code]uint64
 	slots         connlimit.HandshakeSlots
 	streams       map[*Stream]struct{}
 	conns         map[uint64]*serverConn

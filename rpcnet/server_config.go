@@ -76,6 +76,8 @@ type ServerConfig struct {
 	Network env.Network
 	Clock   env.Clock
 	Log     *slog.Logger
+	// OnRefusal, if set, is called for each connection, login and call that this node refuses. It must be quick.
+	OnRefusal func(wire.Code)
 
 	// Hello returns this node's identity and the nodes that it knows. It must be
 	// quick.

@@ -213,6 +213,7 @@ func (st *Stream) Send(f *wire.ServerFrame) error {
 			return errFinished
 		}
 	}
+	st.countRefusal(f)
 	err := st.out.Send(f, last)
 	if err != nil && wire.CodeOf(err) == wire.Code_OVERLOADED {
 		st.cancel()
@@ -246,8 +247,8 @@ func (st *Stream) Bye(code wire.Code, message string) {
 
 // ByeFrame is like Bye, but the frame can carry an epoch or a retry delay.
 func (st *Stream) ByeFrame(bye *wire.Bye) {
-	if isAccessDenied(bye.GetCode()) {
-		st.srv.recordRefusal(st, bye.GetCode())
+	if isAccessDenied(bye.GetCode()) && !st.isRenewal(bye.GetCode()) { // all streams of a client expire together
+		st.srv.throttleDenied(st)
 	}
 	_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: bye}})
 }

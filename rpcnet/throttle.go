@@ -1,7 +1,6 @@
 package rpcnet
 
 import (
-	"maps"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -45,25 +44,39 @@ func (st *Stream) MarkAuthenticated() bool {
 	return true
 }
 
-// AccessDenialCounts returns how many streams this server has ended for lack of access, by code.
-func (s *Server) AccessDenialCounts() map[wire.Code]uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return maps.Clone(s.denials)
+// CountRefusal calls ServerConfig.OnRefusal. A gateway uses it for the clients that it refuses by itself.
+func (s *Server) CountRefusal(code wire.Code) {
+	if s.cfg.OnRefusal != nil {
+		s.cfg.OnRefusal(code)
+	}
 }
 
-// recordRefusal counts a refusal of st. A relay is never throttled, because it
-// carries many clients.
-func (s *Server) recordRefusal(st *Stream, code wire.Code) {
+// countRefusedConn counts a connection that a limit has refused.
+func (s *Server) countRefusedConn() {
+	s.counts.refused.Add(1)
+	s.CountRefusal(wire.Code_TOO_MANY)
+}
+
+// countRefusal counts a frame if it refuses the client's login or call. Relayed frames do not pass here, so only one
+// node counts each. An application's error is a refusal only in a Bye, where it comes from the authorization.
+func (st *Stream) countRefusal(f *wire.ServerFrame) {
+	switch call, login := f.GetResponse().GetCode(), f.GetBye().GetCode(); {
+	case call.IsRefusal():
+		st.srv.CountRefusal(call)
+	case login.IsRefusal() && !st.isRenewal(login), login == wire.Code_APPLICATION_ERROR:
+		st.srv.CountRefusal(login)
+	}
+}
+
+// isRenewal reports whether a Bye with this code only makes an admitted client fetch new credentials.
+func (st *Stream) isRenewal(code wire.Code) bool {
+	return code == wire.Code_TOKEN_EXPIRED && st.isAuthenticated.Load()
+}
+
+// throttleDenied charges a denied stream to the rate limit. A relay is never throttled, because it carries many clients.
+func (s *Server) throttleDenied(st *Stream) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.denials == nil {
-		s.denials = map[wire.Code]uint64{}
-	}
-	s.denials[code]++
-	if code == wire.Code_TOKEN_EXPIRED && st.isAuthenticated.Load() {
-		return // all streams of a client expire together, and their renewal must not wait
-	}
 	if c := st.conn; !c.relayed && !s.refusalRate.takeToken(s.cfg.Clock.Now()) {
 		c.slowed.Add(1)
 	}

@@ -129,6 +129,16 @@ func TestDashboard(t *testing.T) {
 			t.Errorf("tasks: %+v", l)
 		}
 	})
+	t.Run("refusals", func(t *testing.T) {
+		if _, err := c.Client(c.User...).Resume(ctx, "doc:1", make([]byte, 32)); baton.CodeOf(err) != baton.CodeBadSecret {
+			t.Fatalf("a wrong secret: %v", err)
+		}
+		var top admin.Top
+		rig.Must(t, json.Unmarshal([]byte(expect(t, http.StatusOK, token, "GET api/top?window=15m")), &top))
+		if top.Refusals["bad_secret"] == 0 || top.Timeline[len(top.Timeline)-1].RefusalsPerS == 0 {
+			t.Errorf("%+v", top)
+		}
+	})
 	t.Run("revoked", func(t *testing.T) {
 		_, err := operator.RevokeAPIToken(ctx, admin.RoleDashboard)
 		rig.Must(t, err)

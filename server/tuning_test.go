@@ -50,6 +50,10 @@ func TestTuningOverridesTheConfiguration(t *testing.T) {
 		st, err := op.Status(ctx)
 		return err == nil && st.Sessions.Asleep == 1
 	})
+	top, err := op.Top(ctx, admin.TopRequest{})
+	if err != nil || len(top.Sessions) != 1 || top.Sessions[0].Node != "(asleep)" {
+		t.Errorf("top lists %+v, %v", top.Sessions, err)
+	}
 }
 
 func TestTuningChangesTheNumberOfVoters(t *testing.T) {

@@ -32,7 +32,7 @@ const (
 	EventJob             = state.EventJob
 	EventVoters          = state.EventVoters
 	EventKeys            = state.EventKeys
-	EventErasure = state.EventErasure
+	EventErasure         = state.EventErasure
 	EventAccess          = state.EventAccess
 	EventMessage         = state.EventMessage
 	EventMessageDropped  = state.EventMessageDropped

@@ -132,6 +132,18 @@ func (c Code) EndsSession() bool {
 	return false
 }
 
+// IsRefusal reports whether c means that Baton has turned a client away for its access, for a limit, or for lack of
+// service. Redirects, missing sessions and the application's own errors are no refusals.
+func (c Code) IsRefusal() bool {
+	switch c {
+	case Code_REVOKED, Code_BAD_SECRET, Code_TOKEN_REVOKED, Code_TOKEN_WRONG_CLUSTER, Code_KEY_UNKNOWN,
+		Code_BUDGET_EXCEEDED, Code_TOO_MANY, Code_TOO_MANY_KEYS, Code_STATE_TOO_LARGE, Code_COLLECTIONS_FULL, Code_INBOX_FULL,
+		Code_OVERLOADED, Code_UNAVAILABLE, Code_NO_APP, Code_STATE_TOO_NEW, Code_UPGRADE_FAILED:
+		return true
+	}
+	return c.RefusesCredentials() && c != Code_APPLICATION_ERROR
+}
+
 // RefusesCredentials reports whether the code rejects the client's credentials. Other
 // nodes would reject the same credentials too.
 func (c Code) RefusesCredentials() bool {

@@ -73,6 +73,8 @@ type Config struct {
 	// AllowOrigin reports whether the page that sends a request may use the node.
 	AllowOrigin func(*http.Request) bool
 	Wall        func() time.Time
+	// OnRefusal is called for each request whose login or call is refused.
+	OnRefusal func(wire.Code)
 }
 
 // API is the http.Handler for the paths below Prefix. It is safe for concurrent use.
@@ -118,8 +120,12 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := exchange{api: a, w: w, r: r}
 	defer x.leave()
 	err := x.serve()
+	code := wire.CodeOf(err)
+	if code.IsRefusal() && !x.streaming || code == wire.Code_APPLICATION_ERROR && x.caller == nil {
+		a.cfg.OnRefusal(code)
+	}
 	if err != nil {
 		x.writeError(err)
 	}
-	a.counts.addRequest(x.route.label, wire.CodeOf(err))
+	a.counts.addRequest(x.route.label, code)
 }

@@ -64,7 +64,7 @@ func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if endsConn {
 			evict()
 		}
-		refuseForMemory(w, r)
+		s.refuseForMemory(w, r)
 		return
 	}
 	if !s.isProxy && s.holding.IsUnauthenticated() && time.Since(s.since) > rpcnet.LoginTimeout {
@@ -106,7 +106,8 @@ func sizeOfRequest(r *http.Request) int {
 
 // refuseForMemory sends an error in the form of the HTTP API. An EventSource gets a stream that ends at once instead, because
 // it never reconnects after an error.
-func refuseForMemory(w http.ResponseWriter, r *http.Request) {
+func (s *socket) refuseForMemory(w http.ResponseWriter, r *http.Request) {
+	s.onRefusal(connlimit.ErrNoSpace.Code)
 	h := w.Header()
 	if r.ProtoMajor == 1 {
 		h.Set("Connection", "close")

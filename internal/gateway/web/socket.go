@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/net/connlimit"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // pendingBytesMax is how much a socket buffers before Write blocks.
@@ -18,9 +19,10 @@ const pendingBytesMax = 32 << 10
 // kernel accepts at once, and buffers the rest for another goroutine to write.
 type socket struct {
 	net.Conn
-	release func()
-	workers *sync.WaitGroup
-	raw     syscall.RawConn // nil before the upgrade
+	onRefusal func(wire.Code)
+	release   func()
+	workers   *sync.WaitGroup
+	raw       syscall.RawConn // nil before the upgrade
 
 	isProxy bool      // the peer is a trusted proxy
 	since   time.Time // when it was accepted

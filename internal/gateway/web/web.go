@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/internal/net/httppace"
 	"github.com/baton-cluster/baton/internal/node/admission"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
@@ -193,9 +194,10 @@ func (g *Gateway) withHandlers(next http.Handler) http.Handler {
 	})
 }
 
-// logRefusedPage logs why a page cannot connect, because browsers hide the reason from
+// logRefusedPage counts a page that cannot connect, and logs why, because browsers hide the reason from
 // the page.
 func (g *Gateway) logRefusedPage(r *http.Request, why string) {
+	g.server.CountRefusal(wire.Code_PERMISSION_DENIED)
 	last, now := g.warned.Load(), g.cfg.Now().UnixNano()
 	if now-last >= int64(warnEvery) && g.warned.CompareAndSwap(last, now) {
 		g.cfg.Log.Warn(why, "origin", r.Header.Get("Origin"), "remote", r.RemoteAddr)
@@ -266,7 +268,9 @@ func (l *listener) admit(c net.Conn) *socket {
 	if l.hasTLS {
 		conn.Bytes += tlsBytes
 	}
+	s.onRefusal = l.server.CountRefusal
 	if s.holding, ok = l.server.Budget().Add(conn); !ok {
+		s.onRefusal(connlimit.ErrNoSpace.Code)
 		release()
 		return nil
 	}

@@ -49,7 +49,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	if s.isProxy { // from now on the connection is this client's alone
 		connlimit.FromContext(r.Context()).Release()
 		if !s.holding.CountAsUnauthenticated(connlimit.AddressOf(r.RemoteAddr)) {
-			refuseForMemory(w, r)
+			s.refuseForMemory(w, r)
 			return
 		}
 	}

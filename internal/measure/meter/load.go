@@ -9,10 +9,11 @@ import (
 	"github.com/baton-cluster/baton/internal/measure/histogram"
 )
 
-// Load describes the handlers that ran in a period. The zero value is empty.
+// Load describes the handlers that ran in a period, and what was refused. The zero value is empty.
 type Load struct {
 	Methods  map[Method]MethodLoad  `json:"methods,omitempty"`
 	Sessions map[string]SessionLoad `json:"sessions,omitempty"` // only the hottest
+	Refusals map[string]uint64      `json:"refusals,omitempty"` // by the label of the error code
 }
 
 // MethodLoad describes the runs of one method.
@@ -51,6 +52,7 @@ func (l SessionLoad) weight(by Measure) uint64 {
 
 // Add adds other to l. They share no memory afterwards.
 func (l *Load) Add(other Load) {
+	l.Refusals = addCounts(l.Refusals, other.Refusals)
 	for method, load := range other.Methods {
 		l.addMethod(method, load)
 	}

@@ -90,6 +90,16 @@ func (m *Meter) RecordRun(r Run) {
 	}
 }
 
+// RecordRefusal records that a client's connection, login or call was refused.
+func (m *Meter) RecordRefusal(code wire.Code) {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.runs.Refusals = addCounts(m.runs.Refusals, map[string]uint64{code.Label(): 1})
+}
+
 // countsOf returns the counts of a method, and creates them if necessary. s.mu is held.
 func (s *shard) countsOf(kind Kind, number int) *methodCounts {
 	for number >= len(s.methods[kind]) {

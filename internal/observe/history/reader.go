@@ -99,13 +99,16 @@ func (r *Reader) Top(ctx context.Context, req admin.TopRequest) (admin.Top, erro
 		)
 	}
 	top.Methods = listMethods(load)
+	top.Refusals = load.Refusals
 	return top, nil
 }
 
-// ownerName returns the name of a session's owner, or "" if the session has ended.
+// ownerName returns the name of a session's owner, "(asleep)", or "" if the session has ended.
 func (r *Reader) ownerName(session string) (name string) {
 	r.roster.View(func(st *store.Reader) {
-		if sum, ok := st.Session(session); ok {
+		if sum, ok := st.Session(session); sum.Asleep {
+			name = "(asleep)"
+		} else if ok {
 			name = st.Worker(sum.Owner.GetWorker()).GetName()
 		}
 	})

@@ -12,9 +12,10 @@ import (
 type timeline []timelineStep
 
 type timelineStep struct {
-	Calls  float64             `json:"calls"`
-	Errors float64             `json:"errors"`
-	Times  histogram.Durations `json:"times,omitzero"`
+	Calls    float64             `json:"calls"`
+	Errors   float64             `json:"errors"`
+	Refusals float64             `json:"refusals"`
+	Times    histogram.Durations `json:"times,omitzero"`
 }
 
 // addInterval spreads the load of an interval over the steps that it overlaps. beganAgo and endedAgo
@@ -30,6 +31,9 @@ func (t timeline) addInterval(window, beganAgo, endedAgo time.Duration, load met
 			sum.Times.Add(l.Times)
 		}
 	}
+	for _, n := range load.Refusals {
+		sum.Refusals += float64(n)
+	}
 	for i := range t {
 		length := window / time.Duration(len(t))
 		stepBeganAgo := length * time.Duration(len(t)-i)
@@ -43,6 +47,7 @@ func (t timeline) addInterval(window, beganAgo, endedAgo time.Duration, load met
 func (s *timelineStep) add(other timelineStep, share float64) {
 	s.Calls += share * other.Calls
 	s.Errors += share * other.Errors
+	s.Refusals += share * other.Refusals
 	s.Times.Add(other.Times)
 }
 
@@ -56,10 +61,12 @@ func mergeTimelines(excerpts []excerpt, req excerptRequest) (steps []admin.LoadS
 			}
 		}
 		seconds := req.Since.Seconds() / float64(req.Steps)
-		steps = append(
-			steps,
-			admin.LoadStep{CallsPerS: sum.Calls / seconds, ErrorsPerS: sum.Errors / seconds, LatencyUS: quantilesOf(sum.Times)},
-		)
+		steps = append(steps, admin.LoadStep{
+			CallsPerS:    sum.Calls / seconds,
+			ErrorsPerS:   sum.Errors / seconds,
+			RefusalsPerS: sum.Refusals / seconds,
+			LatencyUS:    quantilesOf(sum.Times),
+		})
 	}
 	return steps
 }

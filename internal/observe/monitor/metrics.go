@@ -103,11 +103,6 @@ var (
 		"Connections, streams, requests and activations that were refused or ended because their pool of memory was full.",
 		"pool",
 	)
-	metricDenied = newMetricDesc(
-		"access_denied_total",
-		"Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.",
-		"code",
-	)
 	metricUserPaced = newMetricDesc(
 		"user_paced_seconds_total",
 		"How long requests of clients were delayed because their user was over the rate limit.",
@@ -268,9 +263,6 @@ func (src *Sources) collectClients(to sink) {
 	for kind := wire.CallerToken; kind < wire.CallerKinds; kind++ {
 		to.gauge(metricCallers, float64(callers.Active[kind]), kind.String())
 		to.counter(metricCallerRefusals, callers.Refusals[kind], kind.String())
-	}
-	for code, count := range src.UserPort.AccessDenialCounts() {
-		to.counter(metricDenied, count, code.Label())
 	}
 	outcomes := src.Worker.Outcomes()
 	for _, code := range []wire.Code{wire.Code_OK, wire.Code_HANDLER_PANIC} {

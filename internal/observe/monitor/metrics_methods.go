@@ -9,6 +9,7 @@ import (
 )
 
 var (
+	metricRefusals   = newMetricDesc("refusals_total", "Connections, logins and calls that this node refused, by error code.", "code")
 	metricMethodTime = newMetricDesc(
 		"method_seconds",
 		"Runs of handlers on this node and how long they took, without the wait for the session and for the commit.",
@@ -52,9 +53,13 @@ func (src *Sources) collectMethods(to sink) {
 	runs, disruptions := src.Meter.Totals()
 	// Export one series of each metric from the start, so that queries do not fail on a new node.
 	unknown := meter.Method{Kind: meter.Call.String(), Name: meter.Unknown}
-	runs.Add(
-		meter.Load{Methods: map[meter.Method]meter.MethodLoad{unknown: {Errors: map[string]uint64{wire.Code_UNKNOWN_METHOD.Label(): 0}}}},
-	)
+	runs.Add(meter.Load{
+		Methods:  map[meter.Method]meter.MethodLoad{unknown: {Errors: map[string]uint64{wire.Code_UNKNOWN_METHOD.Label(): 0}}},
+		Refusals: map[string]uint64{wire.Code_NOT_AUTHORISED.Label(): 0},
+	})
+	for code, n := range runs.Refusals {
+		to.counter(metricRefusals, n, code)
+	}
 	var panics uint64
 	for method, load := range runs.Methods {
 		to.distribution(metricMethodTime, load.Times, method.Kind, method.Name)

@@ -76,7 +76,6 @@ type Sources struct {
 	UserPort  interface {
 		Stats() rpcnet.ServerStats
 		ConnCountsByProtocol() map[string]int
-		AccessDenialCounts() map[wire.Code]uint64
 		BlockedNodes() []string
 	}
 	// BrokenLinks returns the nodes to whose management ports this node cannot connect.

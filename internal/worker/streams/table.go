@@ -68,7 +68,7 @@ type stream struct {
 	noSpace *wire.StreamEnd
 	// savesSpace is set once the session has lacked space. Each piece is then deleted as soon as the client has it.
 	savesSpace bool
-	trimUpTo uint64 // the pieces up to this number are deleted as soon as the client has them
+	trimUpTo   uint64 // the pieces up to this number are deleted as soon as the client has them
 	turn       uint64 // Table.turns when the stream last took a message
 	takenFirst uint64 // the record's count of taken messages when this entry was made
 }

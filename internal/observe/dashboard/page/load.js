@@ -19,7 +19,7 @@ export function showCharts(top, windowMs, marks) {
   drawChart($('errors-chart'), {
     ...period,
     format,
-    series: [{ label: 'errors', tone: 'bad', area: true, values: steps.map(s => s.errors_per_s) }],
+    series: [{ label: 'errors', tone: 'bad', area: true, values: steps.map(s => s.errors_per_s) }, { label: 'refusals', tone: 'warn', values: steps.map(s => s.refusals_per_s) }],
   })
   drawChart($('latency-chart'), {
     ...period,
@@ -42,6 +42,9 @@ function errorsOf(m) {
 
 /** Shows the tables of top, whose sessions are ordered by calls, time or bytes. */
 export function showLoad(top, by) {
+  const refusals = Object.entries(top.refusals ?? {}).map(([code, n]) => `${code} ${count(n)}`)
+  render($('refusals'), refusals.length > 0 && `Refused logins and calls in this period: ${refusals.join(', ')}.`)
+
   const slowest = top.methods?.[0]?.latency_us.p99
   render(
     $('methods'),
