@@ -49,6 +49,7 @@ var (
 // Sessions.
 var (
 	MethodSessions        = Method[SessionFilter, []SessionInfo]{Path: "/v1/sessions", Access: Inspects}
+	MethodUsers           = Method[UsersRequest, []UserUsage]{Path: "/v1/users", Access: Inspects}
 	MethodUnownedSessions = Method[SessionFilter, []SessionInfo]{Path: "/v1/sessions/unowned", Access: Inspects}
 	MethodSession         = Method[SessionRef, SessionInfo]{Path: "/v1/sessions/show", Access: Inspects}
 	MethodExplain         = Method[SessionRef, Explanation]{Path: "/v1/sessions/explain", Access: Inspects}

@@ -112,6 +112,9 @@ type SessionFilter struct {
 	Limit  int    `json:"limit,omitempty"`  // 0: all
 	// Failures selects the sessions that have failed work. It cannot be combined with Owner.
 	Failures bool `json:"failures,omitempty"`
+	// Identity selects the sessions that count towards a user's quota, and SessionInfo.Bytes is then that user's part.
+	// It can be combined only with After and Limit.
+	Identity string `json:"identity,omitempty"`
 }
 
 // SessionsPageMax bounds the sessions in one response. Client fetches longer lists page by

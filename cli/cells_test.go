@@ -19,6 +19,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // cellsFixture is a cluster of real processes: n1 to n3 in the first cell, and n4 to n6 in cell b.
@@ -118,7 +119,7 @@ func TestCells(t *testing.T) {
 		name string
 		test func(*testing.T)
 	}{
-		{"one cell", f.testOneCell}, {"balance", f.testBalance}, {"lists", f.testLists}, {"sessions", f.testSessions}, {"nodes", f.testNodes},
+		{"one cell", f.testOneCell}, {"balance", f.testBalance}, {"lists", f.testLists}, {"sessions", f.testSessions}, {"users", f.testUsers}, {"nodes", f.testNodes},
 		{"metrics and dashboard", f.testMonitoring}, {"first cell down", f.testFirstCellDown}, {"dead new cell", f.testDeadNewCell}, {"remove", f.testRemove},
 	} {
 		if !t.Run(step.name, step.test) {
@@ -249,6 +250,32 @@ func (f *cellsFixture) testSessions(t *testing.T) {
 	f.run(t, "n4", exitRefused, "session show --json "+closed, "session_closed")
 	f.run(t, "n4", exitRefused, "session show --json nobody", "unknown_session")
 	f.sessions["first"] = f.sessions["first"][1:]
+}
+
+// testUsers: only the sum over both cells makes eve the heaviest user.
+func (f *cellsFixture) testUsers(t *testing.T) {
+	open := func(user, id string, bytes int) {
+		f.run(t, "n1", exitOK, "session close "+id)
+		f.run(t, "n1", exitOK, "session open --identity "+user+" --id "+id)
+		f.run(t, "n1", exitOK, "session put "+id+" text "+strings.Repeat("x", bytes))
+	}
+	ofEve := []string{f.sessions["first"][1], f.sessions["b"][1]}
+	open("eve", ofEve[0], 2000)
+	open("eve", ofEve[1], 2000)
+	open("ada", f.sessions["b"][2], 3000)
+	awaitUsers := func(pattern string) {
+		rig.Eventually(t, "the users "+pattern, func() bool {
+			return regexp.MustCompile(pattern).MatchString(f.run(t, "n1", exitOK, "top --users").stdout)
+		})
+	}
+	awaitUsers(`BYTES\neve +2 .*\nada +1 `)
+	f.run(t, "n1", exitOK, "session list --identity eve", ofEve...)
+	f.run(t, "n1", exitUsage, "session close --identity eve", "2 sessions")
+	f.run(t, "n1", exitOK, "session close --identity eve --yes", "closed 2")
+	awaitUsers(`BYTES\nada +1 .*\n$`)
+	for _, id := range ofEve {
+		f.run(t, "n1", exitOK, "session open --id "+id)
+	}
 }
 
 // checkPlacement checks that each cell still has its sessions.

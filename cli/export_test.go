@@ -175,7 +175,7 @@ type brokenPipe struct{}
 func (brokenPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
 func TestExport(t *testing.T) {
-	const carts = sizesPage + 10
+	const carts = sessionsPage + 10
 	s := startShop(t, shopMux())
 	s.openCarts(t, carts)
 	want := map[string][]storedValue{}

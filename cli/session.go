@@ -176,17 +176,39 @@ func newSessionDeleteCmd(con *console) *cobra.Command {
 }
 
 func newSessionCloseCmd(con *console) *cobra.Command {
-	return bindAdminCall(con, &cobra.Command{
-		Use:     "close ID",
-		Short:   "Close a session and drop its state",
+	var (
+		cluster  clusterFlags
+		identity string
+		yes      bool
+	)
+	cmd := &cobra.Command{
+		Use:     "close (ID | --identity USER --yes)",
+		Short:   "Close a session, or all of one user, and drop the state",
 		Long:    "Closes a session; its state is deleted. " + operatorHelp,
-		Example: "  baton session close cart-7",
-		Args:    cobra.ExactArgs(1),
-	}, func(ctx context.Context, a *admin.Client, args []string) (string, error) {
-		return args[0], a.CloseSession(ctx, admin.SessionAct{ID: args[0]})
-	}, func(con *console, id string) {
-		con.print(map[string]any{"id": id, "closed": true}, func(w io.Writer) { fmt.Fprintln(w, "closed") })
+		Example: "  baton session close cart-7\n  baton session close --identity eve --yes",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if identity != "" {
+				return cobra.ExactArgs(0)(cmd, args)
+			}
+			return cobra.ExactArgs(1)(cmd, args)
+		},
+	}
+	cluster.addFlags(cmd)
+	cmd.Flags().Var((*nonEmpty)(&identity), "identity", "all sessions that this user has opened")
+	cmd.Flags().BoolVar(&yes, "yes", false, "with --identity: close them, instead of counting them")
+	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		return cluster.callAdmin(ctx, func(request context.Context, a *admin.Client) error {
+			if identity != "" {
+				return closeSessionsOfUser(ctx, con, a, cluster.timeout, identity, yes)
+			}
+			if err := a.CloseSession(request, admin.SessionAct{ID: args[0]}); err != nil {
+				return err
+			}
+			con.print(map[string]any{"id": args[0], "closed": true}, func(w io.Writer) { fmt.Fprintln(w, "closed") })
+			return nil
+		})
 	})
+	return cmd
 }
 
 // ttlFlag is a flag value that is a duration, or "never".

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"slices"
 	"time"
 
@@ -30,6 +31,7 @@ func newSessionListCmd(con *console) *cobra.Command {
 	r.addFlags(cmd)
 	cmd.Flags().StringVar(&f.Owner, "owner", "", "only sessions that this node owns")
 	cmd.Flags().BoolVar(&f.Failures, "failures", false, "only sessions that have failed work; see baton session retry")
+	cmd.Flags().Var((*nonEmpty)(&f.Identity), "identity", "only sessions that count for this user, with the user's part as BYTES")
 	cmd.Flags().StringVar(&f.Prefix, "prefix", "", "only ids that begin with this")
 	cmd.Flags().StringVar(&f.After, "after", "", "only ids above this one: the last of a former listing")
 	cmd.Flags().IntVar(&f.Limit, "limit", sessionsListed, "at most this many (0: all); with --sizes, 10 by default and at most 1000")
@@ -60,48 +62,59 @@ func newSessionListCmd(con *console) *cobra.Command {
 // sessionsListed is the default of --limit for "session list".
 const sessionsListed = 100
 
+// sessionsPage is the number of sessions in one request. It is small, because a node applies no entry while it reads a page.
+const sessionsPage = 250
+
+// eachSession yields the sessions that match f, by id, and ignores f.Limit. The timeout applies to each request. The
+// iteration ends after an error.
+func eachSession(ctx context.Context, a *admin.Client, timeout time.Duration, f admin.SessionFilter) iter.Seq2[admin.SessionInfo, error] {
+	f.Limit = sessionsPage
+	return func(yield func(admin.SessionInfo, error) bool) {
+		for {
+			request, cancel := context.WithTimeout(ctx, timeout)
+			page, err := a.Sessions(request, f)
+			cancel()
+			if err != nil {
+				yield(admin.SessionInfo{}, err)
+				return
+			}
+			for _, s := range page {
+				if !yield(s, nil) {
+					return
+				}
+				f.After = s.ID
+			}
+			if len(page) < sessionsPage {
+				return
+			}
+		}
+	}
+}
+
 // listSessions prints the sessions that match f. If the limit cuts the list short, it prints the
 // flag with which to continue.
 func listSessions(ctx context.Context, con *console, a *admin.Client, timeout time.Duration, f admin.SessionFilter) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	// The timeout applies to each response, not to the whole listing.
-	late := time.AfterFunc(timeout, func() { cancel(context.DeadlineExceeded) })
-	defer late.Stop()
-	limit := f.Limit
-	if limit > 0 {
-		f.Limit++ // one more, to detect whether the list is cut short
-	}
 	var rows [][]string
 	n, last, more := 0, "", false
-	for s, err := range a.EachSession(ctx, f) {
+	for s, err := range eachSession(ctx, a, timeout, f) {
 		if err != nil {
 			return err
 		}
-		late.Reset(timeout)
-		if more = limit > 0 && n == limit; more {
+		if more = f.Limit > 0 && n == f.Limit; more {
 			break
 		}
 		n, last = n+1, s.ID
 		if con.global.json {
 			con.printJSON(s)
-		} else {
-			rows = append(
-				rows,
-				[]string{
-					s.Cell,
-					s.ID,
-					formatOwner(s, ""),
-					formatInt(s.Epoch),
-					formatInt(s.Attached),
-					formatSeconds(s.ExpiresInS),
-					formatSize(s.Bytes),
-				},
-			)
+			continue
 		}
+		rows = append(rows, []string{
+			s.Cell, s.ID, formatOwner(s, ""), formatInt(s.Epoch), formatInt(s.Attached),
+			formatSeconds(s.ExpiresInS), formatSize(s.Bytes), formatName(s.Identity),
+		})
 	}
 	if !con.global.json {
-		printTableByCell(con.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES", rows)
+		printTableByCell(con.Stdout, "ID OWNER EPOCH ATTACHED EXPIRES_IN BYTES OPENED_BY", rows)
 	}
 	if more {
 		con.logf("there are more sessions: continue with --after %q, or list all with --limit 0", last)

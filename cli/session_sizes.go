@@ -17,9 +17,6 @@ const (
 	largestListed, largestListedMax = 10, 1000
 	// typesListed bounds the types that are reported by name, because clients may choose their ids.
 	typesListed = 100
-	// sizesPage is the number of sessions in one request. It is small, because a node applies no entry while it reads a
-	// page.
-	sizesPage = 250
 )
 
 // sizeSum counts sessions, and the bytes that they take of the disk budget.
@@ -95,21 +92,11 @@ func insertByBytes[T any](list []T, v T, bytes func(T) uint64) []T {
 // time, so no node keeps any state for it.
 func listSizes(ctx context.Context, con *console, a *admin.Client, timeout time.Duration, f admin.SessionFilter) error {
 	report, logged := newSizeReport(f.Limit), time.Now()
-	f.Limit = sizesPage
-	for {
-		request, cancel := context.WithTimeout(ctx, timeout)
-		page, err := a.Sessions(request, f)
-		cancel()
+	for s, err := range eachSession(ctx, a, timeout, f) {
 		if err != nil {
 			return err
 		}
-		for _, s := range page {
-			report.add(s)
-			f.After = s.ID
-		}
-		if len(page) < sizesPage {
-			break
-		}
+		report.add(s)
 		if time.Since(logged) > progressEvery {
 			con.logf("counted %d sessions", report.Total.Sessions)
 			logged = time.Now()

@@ -27,21 +27,24 @@ func newTopCmd(con *console) *cobra.Command {
 		req    admin.TopRequest
 		window time.Duration
 		watch  bool
+		users  bool
 	)
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "The hottest sessions and the slowest methods",
+		Short: "The hottest sessions, the slowest methods, or the heaviest users",
 		Long: "Shows the work of handlers on all nodes, also from before a node's restart. Times are those of the\n" +
 			"handler alone, without the wait for the session and for the commit. The figures of sessions are lower bounds.",
-		Example: "  baton top\n  baton top --by time --window 30s --watch",
+		Example: "  baton top\n  baton top --by time --window 30s --watch\n  baton top --users",
 		Args:    cobra.NoArgs,
 	}
 	r.addFlags(cmd)
 	f := cmd.Flags()
 	f.DurationVar(&window, "window", 5*time.Minute, "how far back the figures reach, in steps of 10s; at most 1h")
 	f.StringVar(&req.By, "by", admin.ByCalls, "order of the sessions: calls, time (in handlers) or bytes (of inputs and replies)")
-	f.IntVar(&req.Limit, "limit", 10, "at most this many sessions and methods, up to 100; --json has all methods")
+	f.IntVar(&req.Limit, "limit", 10, "at most this many rows in a table, up to 100; --json has all methods")
 	f.BoolVar(&watch, "watch", false, "print it again every 2 seconds, until Ctrl-C")
+	f.BoolVar(&users, "users", false, "print the users who store the most bytes instead")
+	cmd.MarkFlagsMutuallyExclusive("users", "watch")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		switch {
 		case window < time.Second || window > admin.TopWindowMax:
@@ -53,8 +56,11 @@ func newTopCmd(con *console) *cobra.Command {
 		}
 		req.WindowUS = window.Microseconds()
 		show := func() error {
-			return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-				top, err := a.Top(ctx, req)
+			return r.callAdmin(ctx, func(request context.Context, a *admin.Client) error {
+				if users {
+					return printHeaviestUsers(ctx, con, a, r.timeout, req.Limit)
+				}
+				top, err := a.Top(request, req)
 				if err != nil {
 					return err
 				}

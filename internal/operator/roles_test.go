@@ -16,7 +16,7 @@ import (
 func TestEveryMethodDeclaresItsAccess(t *testing.T) {
 	readOnly := strings.Fields(
 		`backup/policy cells clients connections failovers jobs join-tokens keys limits migrations operators ownership-intervals
-		report revocations sessions sessions/explain sessions/show sessions/unowned status tokens top verify`,
+		report revocations sessions sessions/explain sessions/show sessions/unowned status tokens top users verify`,
 	)
 	var cfg Config
 	startOperators(t, func(_ *testLog, c *Config) { cfg = *c })

@@ -40,6 +40,7 @@ func (o *Operator) addRoutes() {
 	addFirstCellRoute(o, admin.MethodSetBackupPolicy, whenServing(o, backupPolicy{&o.cfg}.set))
 
 	addClusterRoute(o, admin.MethodSessions, whenServing(o, o.listSessions), all.listSessions(admin.MethodSessions))
+	addClusterRoute(o, admin.MethodUsers, whenServing(o, o.listUsers), all.listUsers)
 	addClusterRoute(o, admin.MethodUnownedSessions, o.listUnowned, all.listSessions(admin.MethodUnownedSessions))
 	addSessionRoute(o, admin.MethodSession, o.showSession, sessionOfRef)
 	addSessionRoute(o, admin.MethodExplain, o.explainSession, sessionOfRef)

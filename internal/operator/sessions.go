@@ -32,6 +32,8 @@ func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]adm
 	o.cfg.State.View(func(st *store.Reader) {
 		now = st.TimeUS()
 		switch {
+		case f.Identity != "":
+			rows = sessionsOfUser(st, f.Identity, page)
 		case f.Failures:
 			rows = st.SessionsWithFailures(page)
 		case id != "":
@@ -53,6 +55,9 @@ func parsePage(f admin.SessionFilter) (store.Page, error) {
 	}
 	if f.Failures && f.Owner != "" {
 		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "select sessions either by their owner or by their failures")
+	}
+	if f.Identity != "" && (f.Failures || f.Owner != "" || f.Prefix != "") {
+		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "select a user's sessions without an owner, a prefix or failures")
 	}
 	return store.Page{Prefix: f.Prefix, After: f.After, Limit: f.Limit}, nil
 }
@@ -95,15 +100,13 @@ func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.Sessio
 
 func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 	i := admin.SessionInfo{
-		ID:          s.ID,
-		Incarnation: s.Owner.GetIncarnation(),
-		Epoch:       s.Epoch,
-		Identity:    s.Identity,
-		Attached:    s.Attached,
-		Asleep:      s.Asleep,
-		TTLS: int64(
-			s.TTLUS / 1e6,
-		),
+		ID:           s.ID,
+		Incarnation:  s.Owner.GetIncarnation(),
+		Epoch:        s.Epoch,
+		Identity:     s.Identity,
+		Attached:     s.Attached,
+		Asleep:       s.Asleep,
+		TTLS:         int64(s.TTLUS / 1e6),
 		ExpiresInS:   -1,
 		Bytes:        s.Bytes,
 		Migration:    s.Migration,

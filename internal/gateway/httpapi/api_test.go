@@ -95,7 +95,7 @@ func testCalls(t *testing.T, b client) {
 		return b.c.hasMetric(0, `baton_http_requests_total{code="idempotency_key_reused",route="call"} 1`)
 	})
 	b.with("Origin", "https://elsewhere.test").expect("403 permission_denied", "POST calls/calls/add", "")
-	if !b.c.hasMetric(0, `baton_refusals_total{code="permission_denied"}`) {
+	if !b.c.hasMetric(0, `baton_refusals_total{code="permission_denied"} 1`) {
 		t.Error("the refusal is not counted")
 	}
 }

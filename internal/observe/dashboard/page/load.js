@@ -19,7 +19,10 @@ export function showCharts(top, windowMs, marks) {
   drawChart($('errors-chart'), {
     ...period,
     format,
-    series: [{ label: 'errors', tone: 'bad', area: true, values: steps.map(s => s.errors_per_s) }, { label: 'refusals', tone: 'warn', values: steps.map(s => s.refusals_per_s) }],
+    series: [
+      { label: 'errors', tone: 'bad', area: true, values: steps.map(s => s.errors_per_s) },
+      { label: 'refusals', tone: 'warn', values: steps.map(s => s.refusals_per_s) },
+    ],
   })
   drawChart($('latency-chart'), {
     ...period,
