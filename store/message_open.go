@@ -70,7 +70,7 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 		return wire.Code_RETRY
 	case tx.WouldExceedBudget(s.Bytes() + state.MessageCharge(m)):
 		return wire.Code_BUDGET_EXCEEDED
-	case !mayOpen(tx, s, limit):
+	case !mayOpen(tx, s, payer{limit: limit}):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	s.ResetTTL(tx.TimeUS())
@@ -80,7 +80,7 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	s.FirstEpoch, s.Recovery, s.Change = s.Epoch, currentRecovery(tx), tx.Position()
 	tx.AddSession(s)
 	if !s.Sponsor.IsZero() {
-		tx.ChargeGuest(s, s.Sponsor, s.Bytes())
+		tx.ChargeGuest(s, s.Sponsor, s.Bytes(), false)
 	}
 	tx.Emit(Event{Kind: EventSession, Session: s.ID})
 	return wire.Code_OK

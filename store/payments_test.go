@@ -161,3 +161,16 @@ func TestMessagesCountForTheirUser(t *testing.T) {
 	h.ok(h.changeBy("eve", sized("rest", userQuota-int(h.usage("eve").Bytes))))
 	h.ok(letter(100)) // it may ask for a deletion
 }
+
+// The messages of ticks and of guests' alarms count for the opener.
+func TestMessagesLeaveTheirUserAQuarter(t *testing.T) {
+	h := newRoom(t)
+	h.open("archive", "w1")
+	h.ok(h.sendBy("ada", &wire.Message{To: "archive", Method: "m"}))
+	h.ok(h.deliverCmd("archive", func(w *wire.Write) {
+		w.Seen, w.User = h.row("archive").Change, wire.UserKey("ada").Encode()
+		w.Changes = []*wire.Change{sized("letters", userQuota*3/2)}
+	}))
+	h.ok(h.changeBy("ada", sized("a", userQuota/5)))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.changeBy("ada", sized("b", userQuota/5)))
+}

@@ -42,20 +42,20 @@ func fitsReserve(a state.Allowance, bytes int) bool {
 }
 
 // mayOpen reports whether the new session s fits the quotas of its API token, and of its sponsor or else its opener.
-func mayOpen(tx *state.Tx, s *state.Session, limit eighths) bool {
+func mayOpen(tx *state.Tx, s *state.Session, by payer) bool {
 	hasPlace := func(a state.Allowance) bool {
 		return a.Quota.GetSessions() == 0 || uint64(a.Sessions) < a.Quota.GetSessions()
 	}
 	user, token := tx.Allowance(cmp.Or(s.Sponsor, s.Opener())), tx.Allowance(s.TokenKey())
 	return hasPlace(token) && fitsLimit(token, s.Bytes(), callLimit) &&
-		hasPlace(user) && (fitsLimit(user, s.Bytes(), limit) || fitsReserve(user, s.Bytes()))
+		hasPlace(user) && (fitsLimit(user, s.Bytes(), by.limit) || by.isOwn && fitsReserve(user, s.Bytes()))
 }
 
 // payer says who pays for a Write.
 type payer struct {
 	guest wire.CallerKey // zero if the opener pays
 	limit eighths        // for a Write that stores something
-	// isOwn is set if the payer has caused the Write, other than by an alarm in the payer's own session.
+	// isOwn is set if the bytes count in Usage.OwnBytes, and may use ownReserve.
 	isOwn bool
 	// paysReplies is set if the guest also pays for the Write's reply and pushes.
 	paysReplies bool
@@ -73,7 +73,7 @@ func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 	}
 	switch {
 	case c.GetByOpener() && !isAlarm:
-		p.payer = payer{limit: limit, isOwn: true}
+		p.payer = payer{limit: limit, isOwn: c.GetDelivery() == nil}
 		return
 	case !tx.CanPay(s, user):
 		p.payer = payer{limit: callLimit}
@@ -82,7 +82,7 @@ func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 	p.makeExact(tx, s)
 	opener := tx.OpenerAllowance(s)
 	lacksOpener := s.Identity == "" && !s.Sponsor.IsZero()
-	p.payer = payer{guest: user, limit: limit, isOwn: true}
+	p.payer = payer{guest: user, limit: limit, isOwn: c.GetDelivery() == nil}
 	p.payer.paysReplies = lacksOpener || opener.Bytes+int64(max(0, p.replyBytes())) > hostingLimit.of(opener)
 	repeats := isAlarm && tx.Timer(s, timer).GetState().GetEveryUs() != 0
 	switch mustStandIn := repeats || !p.fitsQuota(tx, s, c, p.grown) && (isAlarm || isCleanup(tx, s, c)); {
@@ -123,14 +123,15 @@ func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, gro
 		return true
 	}
 	limit := p.payer.limit
-	if p.stored <= 0 && (sent == 0 || fitsClosingAllowance(tx, c)) {
+	sendsLittle := sent == 0 || fitsClosingAllowance(tx, c)
+	if p.stored <= 0 && sendsLittle {
 		limit = replyLimit
 	}
 	a := tx.Allowance(p.payer.guest)
 	if !isGuest {
 		a = tx.OpenerAllowance(s)
 	}
-	return fitsLimit(a, bytes, limit) || p.payer.isOwn && fitsReserve(a, bytes)
+	return fitsLimit(a, bytes, limit) || p.payer.isOwn && sendsLittle && fitsReserve(a, bytes)
 }
 
 // fitsTokenQuota is like fitsQuota, for the API token that has opened the session.
@@ -152,9 +153,9 @@ func (p *writePlan) charge(tx *state.Tx, s *state.Session, stored int) {
 	case p.payer.guest.IsZero():
 		tx.ChargeOpener(s, stored, p.payer.isOwn)
 	case p.payer.paysReplies:
-		tx.ChargeGuest(s, p.payer.guest, stored+p.replyBytes())
+		tx.ChargeGuest(s, p.payer.guest, stored+p.replyBytes(), p.payer.isOwn)
 	default:
-		tx.ChargeGuest(s, p.payer.guest, stored)
+		tx.ChargeGuest(s, p.payer.guest, stored, p.payer.isOwn)
 	}
 }
 

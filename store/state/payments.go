@@ -12,10 +12,10 @@ const payersMax = 10_000
 
 // payment is the part of a session that counts for a user who is not its opener. An empty payment is not stored.
 type payment struct {
-	session       string
-	payer         wire.CallerKey
-	bytes, unread int  // as in Usage
-	isSponsor     bool // see Session.Sponsor
+	session            string
+	payer              wire.CallerKey
+	bytes, own, unread int  // as in Usage
+	isSponsor          bool // see Session.Sponsor
 }
 
 func (p *payment) exists() bool { return p.bytes > 0 || p.unread > 0 || p.isSponsor }
@@ -29,13 +29,14 @@ var payments = table.Declare(&table.Table[payment]{
 		}
 		c.String(&p.session)
 		table.Number(c, &p.bytes)
+		table.Number(c, &p.own)
 		table.Number(c, &p.unread)
 		c.Bool(&p.isSponsor)
 	},
 	Valid:   (*payment).exists,
 	Indexes: []*table.Index[payment]{paymentsBySize, paymentsByUser},
 	Sums: []*table.Sum[payment]{{ID: usageID, Extends: true, Term: func(k table.Key, p *payment) (table.Key, table.Counts) {
-		return callerKey(k, p.payer), Usage{one(p.isSponsor), int64(p.bytes), int64(p.bytes), int64(p.unread)}.counts()
+		return callerKey(k, p.payer), Usage{one(p.isSponsor), int64(p.bytes), int64(p.own), int64(p.unread)}.counts()
 	}}},
 })
 
@@ -83,19 +84,20 @@ func (r *Reader) CanPay(s *Session, c wire.CallerKey) bool {
 	return hasQuota && c != s.Opener() && (s.payers < payersMax || r.findPayment(s, c).exists())
 }
 
-// pay adds to a payment. It returns the change of the payment's bytes, which never fall below zero.
-func (tx *Tx) pay(s *Session, payer wire.CallerKey, bytes, unread int) int {
-	if bytes == 0 && unread == 0 {
+// pay adds to the payment of add.payer. It returns the change of the payment's bytes, which never fall below zero.
+func (tx *Tx) pay(s *Session, add payment) int {
+	if add.bytes == 0 && add.unread == 0 {
 		return 0
 	}
-	p := tx.findPayment(s, payer)
+	p := tx.findPayment(s, add.payer)
 	existed := p.exists()
-	bytes = max(bytes, -p.bytes)
+	bytes := max(add.bytes, -p.bytes)
 	p.bytes += bytes
-	p.unread += unread
-	p.isSponsor = payer == s.Sponsor
+	p.own = max(0, min(p.own+add.own, p.bytes))
+	p.unread += add.unread
+	p.isSponsor = p.payer == s.Sponsor
 	s.paidBytes += bytes
-	s.paidUnreadBytes += unread
+	s.paidUnreadBytes += add.unread
 	s.payers += int(one(p.exists()) - one(existed))
 	if p.exists() {
 		payments.In(&s.Rows).Put(tx, p)
@@ -106,16 +108,17 @@ func (tx *Tx) pay(s *Session, payer wire.CallerKey, bytes, unread int) int {
 }
 
 // ChargeGuest records that a caller who CanPay has made a session grow by so many bytes. If the session has shrunk,
-// that caller is refunded first, then the largest payers, and the opener last.
-func (tx *Tx) ChargeGuest(s *Session, guest wire.CallerKey, grown int) {
+// that caller is refunded first, then the largest payers, and the opener last. isOwn is as for ChargeOpener.
+func (tx *Tx) ChargeGuest(s *Session, guest wire.CallerKey, grown int, isOwn bool) {
 	if s.paidBytes+grown > s.StoredBytes() { // guests have paid for replies or pushes, which may have been acknowledged since
 		grown = min(grown, s.Bytes()-s.unreadBytes-s.paidBytes)
 	}
-	tx.refundLargest(s, tx.pay(s, guest, grown, 0)-grown)
+	paid := tx.pay(s, payment{payer: guest, bytes: grown, own: grown * int(one(isOwn))})
+	tx.refundLargest(s, paid-grown)
 }
 
 // ChargeOpener records that StoredBytes has grown by so many bytes, for which no guest pays. isOwn says whether the
-// opener has caused that. If the session has shrunk, the opener is refunded first, and then the largest payers.
+// bytes count in Usage.OwnBytes. If the session has shrunk, the opener is refunded first, and then the largest payers.
 func (tx *Tx) ChargeOpener(s *Session, grown int, isOwn bool) {
 	if !isOwn {
 		s.imposedBytes += grown
@@ -137,6 +140,6 @@ func (tx *Tx) refundLargest(s *Session, bytes int) {
 		}
 		_, key = key.CutUint() // the size
 		_, key = key.CutUint() // the space
-		bytes += tx.pay(s, wire.DecodeCallerKey(key), -bytes, 0)
+		bytes += tx.pay(s, payment{payer: wire.DecodeCallerKey(key), bytes: -bytes})
 	}
 }

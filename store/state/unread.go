@@ -31,7 +31,7 @@ func (r *Reader) findReader(s *Session, list string) string {
 func (tx *Tx) countUnread(s *Session, l *collection, grown int) {
 	s.unreadBytes += grown
 	if l.reader != "" {
-		tx.pay(s, wire.UserKey(l.reader), 0, grown)
+		tx.pay(s, payment{payer: wire.UserKey(l.reader), unread: grown})
 	}
 }
 

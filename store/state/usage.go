@@ -13,7 +13,8 @@ type Usage struct {
 	// Bytes counts against the quota: the caller's part of each session, and the caller's messages that wait.
 	Bytes int64
 	// OwnBytes is the part of Bytes that the caller has chosen to store. It omits replies and pushes, and what ticks,
-	// alarms and anonymous guests have added to the caller's sessions.
+	// alarms and anonymous guests have added to the caller's sessions. It also omits messages and what they store, because
+	// a tick or an alarm may have sent them.
 	OwnBytes int64
 	// UnreadBytes is the size of the messages that streams hold for the caller. It is not part of Bytes.
 	UnreadBytes int64
@@ -57,8 +58,7 @@ var (
 			if len(m.GetUser()) == 0 {
 				return nil, table.Counts{}
 			}
-			bytes := int64(MessageCharge(m))
-			return append(k, m.GetUser()...), Usage{Bytes: bytes, OwnBytes: bytes}.counts()
+			return append(k, m.GetUser()...), Usage{Bytes: int64(MessageCharge(m))}.counts()
 		},
 	}
 )
