@@ -79,6 +79,9 @@ func (st *Status) Advice() (out []string) {
 				fmt.Sprintf("the certificate of %s ends on %s: baton pki renew", n.Name, n.CertificateEnd.Format(time.DateOnly)),
 			)
 		}
+		if n.TaskQueue > 0 {
+			out = append(out, fmt.Sprintf("tasks of %d sessions wait for their turn on %s: more memory runs more", n.TaskQueue, n.Name))
+		}
 		for _, dir := range n.SetAside {
 			out = append(out, setAsideAdvice(n.Name, dir))
 		}

@@ -134,6 +134,8 @@ type NodeStatus struct {
 	LeaseLeftUS int64   `json:"lease_left_us"`
 	Reachable   bool    `json:"reachable"`
 	Faults      []Fault `json:"faults"` // why it cannot do its work although it responds
+	// TaskQueue is the number of the node's sessions in which a due task waits for its turn.
+	TaskQueue int `json:"task_queue,omitempty"`
 	// SetAside holds the directories in which the node has kept damaged files, or a database that most voters have disagreed with.
 	SetAside     []string   `json:"set_aside,omitempty"`
 	Endpoint     Endpoint   `json:"endpoint"`

@@ -105,6 +105,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l.FailedUpgrades = n.worker.FailedUpgrades()
 	l.Links = n.localLinks()
 	l.Bottlenecks = n.worker.Overloaded()
+	l.TaskQueue = n.worker.SessionsWithWaitingTasks()
 	l.MissingInBuild = n.worker.MissingHandlers()
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected

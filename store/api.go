@@ -42,6 +42,7 @@ const (
 	EventForeignWorker   = state.EventForeignWorker
 	EventOutgoingMessage = state.EventOutgoingMessage
 	EventInherited       = state.EventInherited
+	EventAttemptCutOff   = state.EventAttemptCutOff
 
 	// KeysMissed is the kind of KeyEvent which reports that events about Redis keys may be missing, because the node
 	// has restored a snapshot instead of applying the entries.

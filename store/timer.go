@@ -15,6 +15,16 @@ type timerEdit struct {
 	old, new *wire.Timer
 }
 
+// cutsOffAttempt reports whether the edit, which is part of the Write c, ends a running attempt that has not reported its
+// own end.
+func (e timerEdit) cutsOffAttempt(c *wire.Write) bool {
+	if e.old.GetAttempt() == nil || e.new.GetAttempt().GetToken() == e.old.GetAttempt().GetToken() {
+		return false
+	}
+	isSameTask := e.new.GetState().GetCause() == e.old.GetState().GetCause()
+	return !isSameTask || !e.id.Equal(c.GetNode().GetReport().GetTask())
+}
+
 // planTimers returns one edit for each timer that a Write sets or cancels, and for the timer whose handler has produced
 // the Write, if any. That timer is removed, unless the Write sets it again.
 func planTimers(tx *state.Tx, s *state.Session, c *wire.Write) (edits []timerEdit) {

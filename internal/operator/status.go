@@ -33,6 +33,8 @@ type LocalStatus struct {
 	Links    LocalLinks         `json:"links,omitzero"`
 	// Bottlenecks lists what was overloaded when the node refused calls in the last ten seconds: log, processors or app.
 	Bottlenecks []string `json:"bottlenecks,omitempty"`
+	// TaskQueue is the number of the node's sessions in which a due task waits for its turn.
+	TaskQueue int `json:"task_queue,omitempty"`
 	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
 	MissingHandlers []string `json:"missing_handlers,omitempty"`
 	// MissingInBuild describes the handlers for which work waits, and which the node's own build lacks.
@@ -125,6 +127,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
 			ns.LeaseLeftUS, ns.Apps, ns.SetAside, ns.Storage = l.LeaseUS, l.Apps, l.SetAside, l.Storage
 			ns.DifferingSettings, ns.IgnoresAuth = l.DifferingSettings, l.IgnoresAuth
+			ns.TaskQueue = l.TaskQueue
 			ns.Conns, ns.CertificateEnd, ns.ClockAheadUS = l.Conns, l.CertEnd, l.ClockUS
 			out.Nodes = append(out.Nodes, ns)
 		}

@@ -73,8 +73,10 @@ func (src timerSource) offer(b *batch) {
 // becomes due, or 0 if no timer lies in the future. s.mu is held.
 func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 	at := s.w.cfg.LogTime()
+	waiting := s.w.taskQueue.listWaitingUsers(s.id)
 	for _, t := range s.act.timers {
 		switch in := time.Duration(int64(t.GetDueUs()-at)) * time.Microsecond; {
+		case waiting.haveTask(t):
 		case !hasHandler(t), s.act.closing && !t.GetId().IsStream(), !s.w.canRunAlarm(t) && !s.w.lacksHandler(t):
 		case in > 0 && !s.w.hasLostRunner(t):
 			next = min(in, cmp.Or(next, in))
@@ -84,6 +86,31 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 		}
 	}
 	return due, next
+}
+
+// nextTimerUS returns the log time at which the session's first timer is due, apart from the tasks that wait for their
+// turn. It returns 0 if a task has lost its runner, and math.MaxUint64 if there is no timer. s.mu is held.
+func (s *session) nextTimerUS() uint64 {
+	next := uint64(math.MaxUint64)
+	waiting := s.w.taskQueue.listWaitingUsers(s.id)
+	for _, t := range s.act.timers {
+		if s.w.hasLostRunner(t) {
+			return 0
+		}
+		if !waiting.haveTask(t) {
+			next = min(next, t.GetDueUs())
+		}
+	}
+	return next
+}
+
+// otherWorkUS returns the log time from which the session needs an activation although its tasks wait. It returns 0 in
+// any doubt. s.mu is held.
+func (s *session) otherWorkUS() uint64 {
+	if s.act == nil || s.stale || s.running != nil || s.actor == actorCommitting || s.act.closing || len(s.act.members) > 0 {
+		return 0
+	}
+	return s.nextTimerUS()
 }
 
 // canRunAlarm reports whether this node's application has the handler of an alarm or task. Otherwise

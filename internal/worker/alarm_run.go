@@ -69,6 +69,10 @@ func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 	if err != nil {
 		return nil, err
 	}
+	isFirstRun := !id.IsTask() && !id.IsStream() && run.state.GetFailures() == 0
+	if charge := b.s.w.cfg.ChargeAlarm; charge != nil && isFirstRun && !r.causedBy.IsZero() {
+		charge(r.causedBy, handler.EffectBytes(w))
+	}
 	// The next run comes first, so that the handler can cancel or replace it.
 	if next := run.scheduleNext(b.s, r, w.GetReply()); next != nil {
 		w.Timers = slices.Insert(w.Timers, 0, next)

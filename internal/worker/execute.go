@@ -45,6 +45,8 @@ type batch struct {
 	// listBytes is the total size of the batch's replies to calls from nodes. The batch ends when it exceeds
 	// listReplyBytes.
 	listBytes int
+	// releaseAttempt, if set, frees the memory for the attempt of a task that the batch is about to begin.
+	releaseAttempt func()
 
 	interrupt   chan struct{} // closed when a move has waited too long for the running handler
 	interrupted bool
@@ -90,6 +92,7 @@ func (s *session) takeNextBatch() *batch {
 	}
 	if len(b.reqs) == 0 {
 		s.forgetRetries(began)
+		s.w.taskQueue.passTurn(s.id)
 		s.deactivateIfIdle()
 		return nil
 	}

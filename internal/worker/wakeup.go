@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -75,12 +76,17 @@ func (u *wakeups) poll(every time.Duration) {
 		var due, lost, mail []string
 		self, from, until := w.selfAsOwner(), uint64(state.DueAlwaysUS+1), w.cfg.LogTime()+uint64(alarmAhead.Microseconds())
 		w.cfg.View(func(st *store.Reader) {
-			if sweep {
-				from, mail = 0, st.SessionsWithMessages(self)
+			switch {
+			case sweep:
+				from, mail, lost = 0, st.SessionsWithMessages(self), st.LostTasks(self)
+			case w.SessionsWithWaitingTasks() > 0: // those sessions stay overdue, and may be many
+				from = until - min(until, microseconds(2*alarmAhead))
+			default:
+				lost = st.LostTasks(self)
 			}
-			due, lost = st.DueSessions(self, from, until), st.LostTasks(self)
+			due = st.DueSessions(self, from, until)
 		})
-		u.activateSessions(due)
+		u.activateSessions(slices.DeleteFunc(due, func(id string) bool { return w.taskQueue.onlyWaits(id, until) }))
 		for _, id := range lost {
 			u.wakeSession(id, func(*session) bool { return true })
 		}
@@ -227,10 +233,8 @@ func (s *session) deactivateIfIdle() {
 // held.
 func (s *session) hasAlarmDueSoon() bool {
 	soon := s.w.cfg.LogTime() + uint64(alarmAhead.Microseconds())
-	for _, a := range s.act.timers {
-		if a.GetDueUs() <= soon || s.w.hasLostRunner(a) {
-			return true
-		}
+	if s.nextTimerUS() <= soon {
+		return true
 	}
 	behind := false
 	s.w.cfg.View(func(st *store.Reader) {

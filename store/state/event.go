@@ -46,6 +46,9 @@ const (
 	EventInherited
 	// EventErasure means that an erasure of deleted data has begun.
 	EventErasure
+	// EventAttemptCutOff means that a Write may have ended a running attempt of a task of Event.Session, other than by that
+	// attempt's own report.
+	EventAttemptCutOff
 )
 
 // Event notifies subscribers that part of the state changed and should be read again.

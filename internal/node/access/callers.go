@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"sync"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
@@ -28,15 +29,24 @@ type CallersConfig struct {
 type Callers struct {
 	cfg     CallersConfig
 	charges *chargeReporter
+	alarms  *chargeReporter
 }
 
 // NewCallers returns Callers. Run must follow.
 func NewCallers(cfg CallersConfig) *Callers {
-	return &Callers{cfg, &chargeReporter{roster: cfg.Roster, clock: cfg.Clock, added: make(chan struct{}, 1)}}
+	newReporter := func() *chargeReporter {
+		return &chargeReporter{roster: cfg.Roster, clock: cfg.Clock, added: make(chan struct{}, 1)}
+	}
+	return &Callers{cfg: cfg, charges: newReporter(), alarms: newReporter()}
 }
 
 // Run tells other nodes of their callers' work until ctx ends.
-func (c *Callers) Run(ctx context.Context) { c.charges.run(ctx) }
+func (c *Callers) Run(ctx context.Context) {
+	var reporters sync.WaitGroup
+	reporters.Go(func() { c.alarms.run(ctx, alarmReportPause) })
+	c.charges.run(ctx, reportPause)
+	reporters.Wait()
+}
 
 // RegisterPeerCalls serves the charges of other nodes.
 func (c *Callers) RegisterPeerCalls(s *peer.Services) {

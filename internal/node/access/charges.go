@@ -19,18 +19,21 @@ import (
 // callCharge adds work to the rates of a node's callers.
 var callCharge = peer.Method[[]charge, struct{}]{Name: "node.charge", ServedBy: peer.AnyNode, Lane: peer.SessionLane}
 
-// allNodes stands for the name of each node of all cells. Only time in apps is charged there.
+// allNodes stands for the name of each node of all cells. Only time in apps and alarms are charged there.
 const allNodes = ""
 
 // reportPause is the least time between two reports to a node.
 const reportPause = 10 * time.Millisecond
 
+// alarmReportPause is reportPause for alarms. It is longer, because ordinary alarms are reported too.
+const alarmReportPause = 250 * time.Millisecond
+
 // charge is work of the caller with a wire.CallerKey.
 type charge struct {
-	Kind      wire.CallerKind
-	Name      []byte // an address is not UTF-8
-	Work      int
-	IsAppTime bool
+	Kind     wire.CallerKind
+	Name     []byte // an address is not UTF-8
+	Work     int
+	IsCapped bool // see admission.CallerGate.ChargeCapped
 }
 
 // chargeReporter sums up charges, and sends them to the callers' nodes. A report that fails is dropped.
@@ -61,7 +64,7 @@ func (r *chargeReporter) add(node string, key wire.CallerKey, work int) {
 }
 
 // run sends reports until ctx ends.
-func (r *chargeReporter) run(ctx context.Context) {
+func (r *chargeReporter) run(ctx context.Context, pause time.Duration) {
 	var reports sync.WaitGroup
 	defer reports.Wait()
 	for {
@@ -73,7 +76,7 @@ func (r *chargeReporter) run(ctx context.Context) {
 		for node, work := range r.takePending() {
 			reports.Go(func() { r.report(ctx, node, work) })
 		}
-		_ = env.Sleep(ctx, r.clock, reportPause)
+		_ = env.Sleep(ctx, r.clock, pause)
 	}
 }
 
@@ -101,8 +104,8 @@ func (r *chargeReporter) report(ctx context.Context, node string, work map[wire.
 func (c *Callers) serveCharge(_ context.Context, charges []charge) (struct{}, error) {
 	for _, charge := range charges {
 		key := wire.CallerKey{Kind: charge.Kind, Name: string(charge.Name)}
-		if charge.IsAppTime {
-			c.cfg.Gate.ChargeAppTime(key, charge.Work)
+		if charge.IsCapped {
+			c.cfg.Gate.ChargeCapped(key, charge.Work)
 		} else {
 			c.cfg.Gate.Charge(key, charge.Work)
 		}
@@ -122,6 +125,12 @@ func (c *Callers) ChargeWrites(node string, caller *wire.ExternalCaller, bytes i
 // It does not block.
 func (c *Callers) ChargeAppTime(user wire.CallerKey, spent time.Duration) {
 	c.charges.add(allNodes, user, admission.WorkOfAppTime(spent))
+}
+
+// ChargeAlarm charges a user for a run of an alarm as for a call, at all nodes. That delays the user's next requests, and
+// never an alarm. It does not block.
+func (c *Callers) ChargeAlarm(user wire.CallerKey, written int) {
+	c.alarms.add(allNodes, user, admission.WorkCall+admission.WorkOfWriting(written))
 }
 
 // relayedMeter is the meter of a stream that another node relays. That node charges the frames.

@@ -105,7 +105,7 @@ func TestAppTimeCausesABoundedDelay(t *testing.T) {
 		withUser(t, func(t *testing.T, g *CallerGate, c *Caller) {
 			g.Charge(user("ada"), written)
 			for range 1300 {
-				g.ChargeAppTime(user("ada"), WorkOfAppTime(10*time.Millisecond))
+				g.ChargeCapped(user("ada"), WorkOfAppTime(10*time.Millisecond))
 			}
 			if took := timeOf(t, 1, func() error { return c.Await(t.Context(), WorkQuery) }); took != want {
 				t.Errorf("after %d written bytes, a query waits for %v, want %v", written, took, want)

@@ -79,8 +79,8 @@ func (c *Caller) Charge(work int) {
 // Charge is Caller.Charge for the callers with a key, if they have a rate at this node.
 func (g *CallerGate) Charge(key wire.CallerKey, work int) { g.chargeUpTo(key, work, math.MaxInt64) }
 
-// ChargeAppTime is Charge for a result of WorkOfAppTime. It delays a request by at most appDebtMax.
-func (g *CallerGate) ChargeAppTime(key wire.CallerKey, work int) { g.chargeUpTo(key, work, appDebtMax) }
+// ChargeCapped is Charge for time in apps and for alarms. It delays a request by at most appDebtMax.
+func (g *CallerGate) ChargeCapped(key wire.CallerKey, work int) { g.chargeUpTo(key, work, appDebtMax) }
 
 func (g *CallerGate) chargeUpTo(key wire.CallerKey, work int, debtMax time.Duration) {
 	g.mu.Lock()

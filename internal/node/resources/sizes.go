@@ -59,6 +59,9 @@ func (m Memory) UserBytes(otherBytes int) int {
 	return max(shared-otherBytes, all/8)
 }
 
+// TaskBytes returns the memory for running attempts of tasks.
+func (m Memory) TaskBytes() int { return m.orAssumed() / 16 }
+
 // RedisBytes returns what the clients of the Redis port may hold for commands, replies and subscriptions.
 func (m Memory) RedisBytes() int64 { return int64(min(m.orAssumed()/4, 256<<20)) }
 

@@ -29,11 +29,8 @@ var (
 		"Attempts of tasks: ok, retried, failed, superseded, waited or held on this node, or found lost by it.",
 		"outcome",
 	)
-	metricTasks          = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
-	metricTasksPostponed = newMetricDesc(
-		"tasks_postponed_total",
-		"Starts of attempts that had to wait, because this node ran as many as it may.",
-	)
+	metricTasks           = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
+	metricTaskQueue       = newMetricDesc("task_sessions_waiting", "Sessions of this node in which a due task waits for its turn.")
 	metricMissingHandlers = newMetricDesc(
 		"handlers_missing",
 		"Handlers for which due work waits on this node, because neither its build nor a connected app has them.",
@@ -101,7 +98,7 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricAttempts, tasks.Held, "held")
 	to.counter(metricAttempts, count(worker.TaskLost), "lost")
 	to.gauge(metricTasks, float64(tasks.Running))
-	to.counter(metricTasksPostponed, tasks.Postponed)
+	to.gauge(metricTaskQueue, float64(src.Worker.SessionsWithWaitingTasks()))
 	if src.MissingHandlers != nil {
 		to.gauge(metricMissingHandlers, float64(src.MissingHandlers()))
 	}

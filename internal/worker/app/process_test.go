@@ -109,7 +109,7 @@ func (p *testPool) startAttempt(done chan<- error, info handler.TaskAttempt) {
 		View:     func(func(*store.Reader)) {},
 		Clock:    bubbleClock{began: time.Now()},
 		Log:      slog.New(slog.DiscardHandler),
-	}).Start(info)
+	}).Start(info, func() {})
 }
 
 // TestBrokenLinkCostsTaskNothing: a task is already isolated, so that the loss of its app would cost it attempts.

@@ -30,11 +30,13 @@ type TaskRunner interface {
 	HasTasks() bool
 	// UsesSteps reports whether a task of that name has begun a step on this node.
 	UsesSteps(name string) bool
-	// HasCapacity reports whether another attempt may begin: this node is below its limit of running attempts, and is not
-	// about to stop.
-	HasCapacity() bool
-	// Start begins an attempt that the log has recorded. It does not block.
-	Start(TaskAttempt)
+	// IsDraining reports whether no attempt may begin, because this node is about to stop.
+	IsDraining() bool
+	// Start begins an attempt that the log has recorded, and calls done when that has ended. It does not block.
+	Start(attempt TaskAttempt, done func())
+	// CheckAttempts cancels, shortly afterwards, those attempts of a session that the local replica shows as ended. An empty
+	// id stands for all sessions. It does not block.
+	CheckAttempts(session string)
 }
 
 // TaskPolicy bounds a task's attempts.

@@ -21,17 +21,6 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-const (
-	// RunningMax bounds the attempts on one node. Further tasks wait.
-	RunningMax = 10_000
-	// watchEvery is how often a running attempt checks in the local replica whether its task was cancelled, or a later
-	// attempt has replaced it.
-	watchEvery = 100 * time.Millisecond
-	// watchForeignEvery is how often a running attempt checks whether it was cancelled or replaced while its session is
-	// in another cell. It is longer than watchEvery, because each check is then a network request.
-	watchForeignEvery = 500 * time.Millisecond
-)
-
 // Definition is a task of the application.
 type Definition struct {
 	handler.TaskPolicy
@@ -88,20 +77,19 @@ type Config struct {
 type Stats struct {
 	Running                         int
 	OK, Retried, Failed, Superseded uint64
-	// Postponed counts the starts that had to wait because RunningMax attempts were running.
-	Postponed uint64
 	// Waited counts the attempts that have ended in a wait, and Held those after which the task was held.
 	Waited, Held uint64
 }
 
 // Runner implements handler.TaskRunner.
 type Runner struct {
+	*watcher
 	cfg    Config
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	ok, retried, failed, superseded, postponed, waited, held atomic.Uint64
-	isDraining                                               atomic.Bool
+	ok, retried, failed, superseded, waited, held atomic.Uint64
+	isDraining                                    atomic.Bool
 	// withSteps has the names of the tasks that have begun a step on this node.
 	withSteps sync.Map
 
@@ -115,6 +103,7 @@ type Runner struct {
 func NewRunner(cfg Config) *Runner {
 	r := &Runner{cfg: cfg, idle: make(chan struct{}), began: map[*Attempt]time.Duration{}}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
+	r.watcher = &watcher{cfg: &r.cfg, bySession: map[string][]*watch{}}
 	close(r.idle)
 	return r
 }
@@ -139,23 +128,15 @@ func (r *Runner) UsesSteps(name string) bool {
 	return ok
 }
 
-// HasCapacity implements handler.TaskRunner.
-func (r *Runner) HasCapacity() bool {
-	if r.isDraining.Load() {
-		return false
-	}
-	if r.Stats().Running < RunningMax {
-		return true
-	}
-	r.postponed.Add(1)
-	return false
-}
+// IsDraining implements handler.TaskRunner.
+func (r *Runner) IsDraining() bool { return r.isDraining.Load() }
 
 // Start implements handler.TaskRunner.
-func (r *Runner) Start(info handler.TaskAttempt) {
+func (r *Runner) Start(info handler.TaskAttempt, done func()) {
 	r.addRunning(1)
 	go func() {
 		defer r.addRunning(-1)
+		defer done()
 		def := r.cfg.Tasks[info.Name]
 		if def == nil {
 			def = &Definition{TaskPolicy: info.Policy, Run: r.cfg.Apps.RunTask}
@@ -192,7 +173,6 @@ func (r *Runner) Stats() Stats {
 		Retried:    r.retried.Load(),
 		Failed:     r.failed.Load(),
 		Superseded: r.superseded.Load(),
-		Postponed:  r.postponed.Load(),
 		Waited:     r.waited.Load(),
 		Held:       r.held.Load(),
 	}
@@ -237,8 +217,7 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	traced, endSpan := startSpan(limit, r.cfg.Tracer, &info)
 	a := &Attempt{Context: traced, TaskAttempt: info, reporter: newReporter(ctx, cancel, &r.cfg, info)}
 	a.Steps = newSteps(info, a.reporter, limit, r)
-	watch, stopWatch := context.WithCancel(ctx)
-	go r.watchAttempt(watch, cancel, info)
+	stopWatch := r.watcher.add(ctx, cancel, &a.TaskAttempt)
 	a.reporter.steps = a.Steps
 	go a.reporter.sendOutputs()
 
@@ -343,26 +322,4 @@ func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error)
 		)
 	}
 	return result, err
-}
-
-// watchAttempt polls until ctx ends, and cancels the attempt if its task was cancelled, a later attempt has begun, or
-// this node's incarnation has ended. Without it, an attempt would learn of that only from its next report.
-func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFunc, info handler.TaskAttempt) {
-	for every := watchEvery; env.Sleep(ctx, r.cfg.Clock, every) == nil; {
-		var here bool
-		r.cfg.View(func(st *store.Reader) {
-			_, here = st.Cells().CellOf(info.Session)
-			isWanted := st.IsCurrentAttempt(info.Session, info.Ref) && !st.Header(info.Session).Closing
-			if st.Index() >= info.Index && (here && !isWanted || !st.IsValidOwner(info.Runner)) {
-				cancel(errSuperseded)
-			}
-		})
-		every = watchEvery
-		if !here {
-			every = watchForeignEvery
-			if r.cfg.HasEnded(ctx, info.Session, info.Epoch, info.Ref) {
-				cancel(errSuperseded)
-			}
-		}
-	}
 }

@@ -1,5 +1,5 @@
 // The app of shapes.go.
-import { defineSession, query, serve } from 'baton-sdk'
+import { defineSession, query, serve, task } from 'baton-sdk'
 
 /** Returns about 100 bytes. */
 const rowOf = (id: number) => ({
@@ -26,7 +26,11 @@ const counter = defineSession({
     fill(tx, count: number) {
       tx.state.rows = Array.from({ length: count }, (_, id) => rowOf(id))
     },
+    start(tx, count: number) {
+      for (; tx.state.total < count; tx.state.total++) tx.startTask('idle', null, { key: String(tx.state.total) })
+    },
   },
+  tasks: { idle: task(() => new Promise<null>(() => {}), { done() {} }) },
   queries: {
     total: view => view.state.total,
     // The SDK of release 0.4 ignores the option.
