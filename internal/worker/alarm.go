@@ -38,6 +38,10 @@ func laneOfTimer(t *wire.Timer) timerLane {
 	return timerLane{t.GetId().GetKind(), t.GetId().GetName(), t.GetId().GetKey(), t.GetSet()}
 }
 
+// userAlarmsLane is the key under which a user's alarms in one session pause while her alarms exceed her rate (P9). The
+// pause follows a run, so her alarms elsewhere cannot delay her only alarm here, such as the end of an auction.
+type userAlarmsLane wire.CallerKey
+
 // timerSource is the workSource for alarms and tasks. It offers one timer at a time: the most overdue one that is not
 // waiting for a retry.
 type timerSource struct{}
@@ -81,6 +85,7 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 		case in > 0 && !s.w.hasLostRunner(t):
 			next = min(in, cmp.Or(next, in))
 		case s.awaitsHandler(t):
+		case len(s.retries) > 0 && !t.GetId().IsTask() && !s.isReady(userAlarmsLane(t.Caller())):
 		case (due == nil || t.GetDueUs() < due.GetDueUs()) && s.isReady(laneOfTimer(t)):
 			due = t
 		}

@@ -25,6 +25,8 @@ type alarmRun struct {
 	state *wire.TimerState
 	// committed, if set, is called when the run's Write has taken effect.
 	committed func(res *wire.Result)
+	// pause is the result of Config.ChargeAlarm.
+	pause time.Duration
 }
 
 func (run *alarmRun) run(b *batch, r *request) (w *wire.Write, err error) {
@@ -47,7 +49,10 @@ func (run *alarmRun) run(b *batch, r *request) (w *wire.Write, err error) {
 	return w, err
 }
 
-func (run *alarmRun) finish(_ *batch, _ *request, res *wire.Result, err error) {
+func (run *alarmRun) finish(b *batch, r *request, res *wire.Result, err error) {
+	if run.pause > 0 && b.s.act == b.act {
+		b.s.pauseFor(userAlarmsLane(r.causedBy), run.pause)
+	}
 	if err == nil && run.committed != nil {
 		run.committed(res)
 	}
@@ -71,7 +76,7 @@ func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 	}
 	isFirstRun := !id.IsTask() && !id.IsStream() && run.state.GetFailures() == 0
 	if charge := b.s.w.cfg.ChargeAlarm; charge != nil && isFirstRun && !r.causedBy.IsZero() {
-		charge(r.causedBy, handler.EffectBytes(w))
+		run.pause = charge(r.causedBy, handler.EffectBytes(w))
 	}
 	// The next run comes first, so that the handler can cancel or replace it.
 	if next := run.scheduleNext(b.s, r, w.GetReply()); next != nil {

@@ -127,10 +127,12 @@ func (c *Callers) ChargeAppTime(user wire.CallerKey, spent time.Duration) {
 	c.charges.add(allNodes, user, admission.WorkOfAppTime(spent))
 }
 
-// ChargeAlarm charges a user for a run of an alarm as for a call, at all nodes. That delays the user's next requests, and
-// never an alarm. It does not block.
-func (c *Callers) ChargeAlarm(user wire.CallerKey, written int) {
-	c.alarms.add(allNodes, user, admission.WorkCall+admission.WorkOfWriting(written))
+// ChargeAlarm charges a user for a run of an alarm as for a call, at all nodes. It returns how far her alarms on this node
+// are ahead of her rate. It does not block.
+func (c *Callers) ChargeAlarm(user wire.CallerKey, written int) time.Duration {
+	work := admission.WorkCall + admission.WorkOfWriting(written)
+	c.alarms.add(allNodes, user, work)
+	return c.cfg.Gate.PaceAlarm(user, work)
 }
 
 // relayedMeter is the meter of a stream that another node relays. That node charges the frames.

@@ -48,7 +48,7 @@ func (a *account) recordUse(who *Credentials, now time.Duration) {
 // until a revocation by this node's clock covers them.
 func (a *account) isIdle(now time.Duration, wallUS int64) bool {
 	return a.callers == 0 && a.issuedUS <= wallUS && (len(a.uses) == 0 || now-a.uses[len(a.uses)-1].at > listedFor) &&
-		(a.limiter == nil || a.limiter.work.isPaid(now))
+		(a.limiter == nil || a.limiter.work.isPaid(now) && a.limiter.alarms.isPaid(now))
 }
 
 // Listed is a caller that does not attach.

@@ -88,17 +88,24 @@ func (g *CallerGate) Admit(who Credentials) *Caller {
 	c, key, now := &Caller{Credentials: who, gate: g}, who.Key(), g.cfg.Clock.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if c.account = g.accounts[key]; c.account == nil {
-		g.sweep(now)
-		c.account = &account{key: key, warning: rate.Sometimes{Interval: time.Minute}}
-		g.accounts[key] = c.account
-	}
+	c.account = g.accountOf(key, now)
 	c.account.callers++
 	c.limiter = c.account.limiterFor(now, g.rateOf(&who))
 	if !who.Port.attaches() {
 		c.account.recordUse(&who, now)
 	}
 	return c
+}
+
+// accountOf returns the account with a key, and creates it if necessary. g.mu is held.
+func (g *CallerGate) accountOf(key wire.CallerKey, now time.Duration) *account {
+	a := g.accounts[key]
+	if a == nil {
+		g.sweep(now)
+		a = &account{key: key, warning: rate.Sometimes{Interval: time.Minute}}
+		g.accounts[key] = a
+	}
+	return a
 }
 
 // sweep removes the idle accounts each time that the number of accounts has doubled. g.mu is held.

@@ -21,6 +21,8 @@ const (
 type limiter struct {
 	// work paces the requests, and replies the large replies of queries that were admitted together.
 	work, replies workPacer
+	// alarms paces the user's alarms apart from her requests, so that those never delay an alarm.
+	alarms workPacer
 	// queries has an element for each running query. The cost of a reply is known only afterwards, so only as many
 	// queries run at once as one second could pay for.
 	queries chan struct{}
@@ -30,6 +32,7 @@ func newLimiter(now time.Duration, perSecond int64) *limiter {
 	return &limiter{
 		work:    workPacer{perSecond: perSecond, paidAt: now},
 		replies: workPacer{perSecond: perSecond, paidAt: now},
+		alarms:  workPacer{perSecond: perSecond, paidAt: now},
 		queries: make(chan struct{}, max(perSecond/workOfQueryMax, queriesMin)),
 	}
 }

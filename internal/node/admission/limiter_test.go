@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -111,5 +112,16 @@ func TestAppTimeCausesABoundedDelay(t *testing.T) {
 				t.Errorf("after %d written bytes, a query waits for %v, want %v", written, took, want)
 			}
 		})
+	}
+}
+
+func TestOnlyAlarmsDelayAlarms(t *testing.T) {
+	g := NewCallerGate(Config{UserRate: 1, Clock: env.OSClock{}, Wall: time.Now})
+	g.Admit(Credentials{Port: WebSocket, Grant: &wire.Grant{Identity: "eve"}}).Charge(2 * burstWorkMin)
+	if pause := g.PaceAlarm(user("eve"), 2*burstWorkMin); pause != 0 {
+		t.Errorf("calls delay an alarm by %v", pause)
+	}
+	if g.PaceAlarm(user("eve"), WorkCall) == 0 || g.PaceAlarm(user("ada"), WorkCall) != 0 {
+		t.Error("alarms beyond the rate must delay those of their user, and no others")
 	}
 }

@@ -90,6 +90,17 @@ func (g *CallerGate) chargeUpTo(key wire.CallerKey, work int, debtMax time.Durat
 	}
 }
 
+// PaceAlarm counts the work of an alarm that has run, and returns how far the user's alarms are ahead of her rate.
+func (g *CallerGate) PaceAlarm(user wire.CallerKey, work int) time.Duration {
+	now, perSecond := g.cfg.Clock.Now(), g.cfg.Tuning.UserRate(g.cfg.UserRate)
+	if perSecond <= 0 {
+		return 0
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.accountOf(user, now).limiterFor(now, perSecond).alarms.charge(now, work)
+}
+
 // Await charges work, and blocks until the caller's rate allows it. It fails with TOO_MANY if ctx ends first.
 func (c *Caller) Await(ctx context.Context, work int) error {
 	if c.limiter == nil {
