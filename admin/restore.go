@@ -2,7 +2,7 @@ package admin
 
 import "context"
 
-// The methods in this file are the steps of `baton session restore`, which reads and decrypts the backup. All of them may
+// The methods in this file are the steps of `baton session restore` and `baton import`. All of them may
 // be repeated. They fail with RETRY while the session's slot moves to another cell.
 
 // RestoreRequest is the request of BeginRestore.
@@ -23,6 +23,7 @@ type RestoreRequest struct {
 	Address      []byte `json:"address,omitempty"`
 	TokenName    string `json:"token_name,omitempty"`
 	StateVersion uint32 `json:"state_version,omitempty"`
+	IsNew        bool   `json:"is_new,omitempty"` // its type has yet to create it
 }
 
 // RestoreRef names an unfinished restore.
@@ -48,15 +49,27 @@ type RestorePage struct {
 // RestoreEnd is the request of EndRestore.
 type RestoreEnd struct {
 	RestoreRef
-	Pages uint64 `json:"pages"`
-	Abort bool   `json:"abort,omitempty"`
+	Pages uint64 `json:"pages"` // how many were staged
+	// LastPages has the Content of further pages, which saves their requests. See FitsLastPages.
+	LastPages [][]byte `json:"last_pages,omitempty"`
+	Imported  bool     `json:"imported,omitempty"` // record no OperatorAct; the audit log still has the request
+	Abort     bool     `json:"abort,omitempty"`
 	// Revocations are added to those of the id, whichever session they name; at most 4096.
 	Revocations []Revocation `json:"revocations,omitempty"`
 	By          string       `json:"by,omitempty"`
 }
 
+// FitsLastPages reports whether LastPages is within its limits: 64 pages, with 64 KiB together.
+func (e *RestoreEnd) FitsLastPages() bool {
+	size := 0
+	for _, content := range e.LastPages {
+		size += len(content)
+	}
+	return len(e.LastPages) <= 64 && size <= 64<<10
+}
+
 // BeginRestore begins to restore a session. The cluster drops a restore that gets no request for a minute.
-// Errors: SESSION_EXISTS, BUDGET_EXCEEDED, QUOTA_EXCEEDED, COLLECTIONS_FULL, STATE_TOO_NEW, TOO_MANY, BAD_REQUEST.
+// Errors: SESSION_EXISTS, BUDGET_EXCEEDED, COLLECTIONS_FULL, STATE_TOO_NEW, TOO_MANY, BAD_REQUEST.
 func (a *Client) BeginRestore(ctx context.Context, req RestoreRequest) (RestoreRef, error) {
 	return call(ctx, a, MethodBeginRestore, req)
 }

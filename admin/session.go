@@ -20,7 +20,7 @@ type ReadRequest struct {
 	Key    string `json:"key,omitempty"`
 	Prefix string `json:"prefix,omitempty"`
 	Values bool   `json:"values,omitempty"`
-	Timers bool   `json:"timers,omitempty"` // also return SessionContent.Timers and Listing
+	Record bool   `json:"record,omitempty"` // also return SessionContent.Record and LogStartUS
 	By     string `json:"by,omitempty"`
 }
 
@@ -36,10 +36,10 @@ type SessionContent struct {
 	Keys  []KeyValue `json:"keys"`  // by key
 	// FirstEpoch distinguishes the sessions that have had the id.
 	FirstEpoch uint64 `json:"first_epoch"`
-	// Timers has the inputs of alarms and tasks, and returned messages that wait for an operator, by name.
-	Timers []KeyValue `json:"timers,omitempty"`
-	// Listing is a JSON object with tags, order and summary, or empty if the session has no listing.
-	Listing []byte `json:"listing,omitempty"`
+	// Record is for `baton export`: the protobuf message baton.wire.v1.SessionRow, with only the session's options, timers
+	// and listing. LogStartUS is the Unix time in microseconds from which its times count, or 0 if that is unknown.
+	Record     []byte `json:"record,omitempty"`
+	LogStartUS int64  `json:"log_start_us,omitempty"`
 }
 
 // KeyValue is a key of a session. Value is set only if ReadRequest.Key was.

@@ -9,14 +9,18 @@ import (
 	"github.com/baton-cluster/baton/internal/operator/restore"
 )
 
+// notCarried says what does not survive an export and its import.
+const notCarried = "Export and import do not carry secrets, tokens, revocations, settings, Redis keys, members,\n" +
+	"streams, messages, pushes, idempotency keys, or the checkpoints, outputs and results of tasks."
+
 func newExportCmd(con *console) *cobra.Command {
 	c := sessionSource{con: con, command: "baton export"}
 	var prefix, session nonEmpty
 	cmd := &cobra.Command{
 		Use:   "export [--prefix PREFIX | --session ID] [--at MOMENT] [--from SOURCE]",
 		Short: "Print the data of sessions as JSON",
-		Long: "Prints one line for each session, in the order of their ids: its keys, the items of its collections, and the\n" +
-			"inputs of its alarms and tasks, with the outcomes of their steps.\n" +
+		Long: "Prints one line for each session, in the order of their ids: its options, keys, collections, alarms and\n" +
+			"tasks. `baton import` reads these lines.\n" + notCarried + "\n" +
 			"An export is complete only if its last line is {\"complete\":true,…}.\n" +
 			"The whole backup is checked first, and the selected sessions are kept in TMPDIR, encrypted. A continuous\n" +
 			"backup is replayed there, in a private directory.\n\n" +
@@ -51,7 +55,7 @@ func newExportCmd(con *console) *cobra.Command {
 		if err != nil {
 			return printedError{err} // an error object would continue an unfinished line
 		}
-		con.logf("exported %d sessions", sessions)
+		con.logf("exported %d sessions\n%s", sessions, notCarried)
 		return nil
 	})
 	return cmd

@@ -110,9 +110,11 @@ func readExport(t *testing.T, r io.Reader, visit func(id string, values []stored
 			return
 		}
 		var line struct {
-			ID, Identity string
-			Consistent   bool
-			Data         []struct {
+			ID, Identity            string
+			Consistent, Shared, New bool
+			TTL                     float64 `json:"ttl_s"`
+			StateVersion            uint32  `json:"state_version"`
+			Data                    []struct {
 				Kind, Collection, Key, Text string
 				JSON                        json.RawMessage
 				Base64                      []byte

@@ -174,6 +174,7 @@ func (p *program) commandGroups() []commandGroup {
 			[]*cobra.Command{
 				newSessionCmd(con),
 				newExportCmd(con),
+				newImportCmd(con),
 				newEraseCmd(con),
 				newClientsCmd(con),
 				newTokenCmd(con),

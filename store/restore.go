@@ -15,7 +15,7 @@ func init() {
 	declare((*wire.Command).GetEndRestore, applyEndRestore, properties{4, afterInit, anyCell, waitsForRecovery, followersAwait})
 }
 
-// One session is restored from a backup into a running cluster in three steps. BeginRestore creates an invisible draft,
+// One session is restored or imported into a running cluster in three steps. BeginRestore creates an invisible draft,
 // each StageRestore adds a page of content to it, and EndRestore makes the draft the session in one command (S15). The
 // pages hold keys, timers and items instead of raw rows. They come from an operator's machine, so they must pass the
 // checks of a Write.
@@ -52,6 +52,7 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 		Address:      c.GetAddress(),
 		Token:        c.GetToken(),
 		StateVersion: c.GetStateVersion(),
+		IsNew:        c.GetIsNew(),
 	}}
 	if old := tx.Header(id); old != nil && c.GetOverwrite() {
 		v.Replaces = old.FirstEpoch
@@ -86,9 +87,9 @@ func checkSlotAtRest(tx *state.Tx, session string) wire.Code {
 	return tx.Cells().CheckHome(session)
 }
 
-// checkRestoredSession returns OK if the session that v restores from a backup may be created. No
-// session may have the id, other than the one that v is meant to replace. That session's owner must be able to read the
-// restored state. No quota applies.
+// checkRestoredSession returns OK if the session that v restores may be created. No session may have the id, other than
+// the one that v is meant to replace, and that session's owner must be able to read the restored state. Quotas do not
+// refuse an operator, although the session counts for its opener afterwards.
 func checkRestoredSession(tx *state.Tx, v *state.Restore) wire.Code {
 	switch s, old := &v.Draft, tx.Header(v.Draft.ID); {
 	case old != nil && old.FirstEpoch != v.Replaces:
@@ -195,7 +196,10 @@ func applyEndRestore(tx *state.Tx, c *wire.EndRestore, res *wire.Result) {
 				tx.BeforeRestore(&tx.Reader, c)
 			}
 			addRestoredSession(tx, tx.TakeDraft(v), c)
-			applyNoteAct(tx, &wire.NoteAct{Session: id, Act: "restore", By: c.GetBy()}, res)
+			res.Epoch = v.Draft.FirstEpoch
+			if !c.GetImported() {
+				applyNoteAct(tx, &wire.NoteAct{Session: id, Act: "restore", By: c.GetBy()}, res)
+			}
 		}
 	}
 	if res.Code == wire.Code_OK {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/backend"
@@ -67,10 +69,14 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 		FirstEpoch: row.GetFirstEpoch(),
 		Keys:       []admin.KeyValue{},
 	}
-	if req.Timers {
-		out.Listing = row.GetListing().JSON()
-		for _, t := range row.GetTimers() {
-			out.Timers = append(out.Timers, admin.KeyValue{Key: t.GetId().Label(), Bytes: len(t.GetPayload()), Value: t.GetPayload()})
+	if req.Record {
+		o.cfg.State.View(func(st *store.Reader) { out.LogStartUS = st.SnapshotTime().LogStartUS() })
+		out.Record, err = proto.Marshal(&wire.SessionRow{
+			Identity: row.GetIdentity(), TtlUs: row.GetTtlUs(), Shared: row.GetShared(), StateVersion: row.GetStateVersion(),
+			IsNew: row.GetIsNew(), Timers: row.GetTimers(), Listing: row.GetListing(),
+		})
+		if err != nil {
+			return out, err
 		}
 	}
 	if sum.Valid {

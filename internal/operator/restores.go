@@ -11,15 +11,16 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// restores proposes the steps by which a session is restored from a backup. store/restore.go has the rules.
+// restores proposes the steps by which a session is restored or imported. store/restore.go has the rules.
 type restores struct{ cfg *Config }
 
 // restoreRefusals explains the log's refusals. Any other refusal concerns the content.
 var restoreRefusals = map[wire.Code]string{
 	wire.Code_SESSION_EXISTS:   "a session has that id: choose another id with --as, or replace the session with --overwrite",
 	wire.Code_BUDGET_EXCEEDED:  "the disk budget or a node's disk has no room for it: see `baton settings`",
+	wire.Code_STATE_TOO_LARGE:  "its keys and alarms exceed 1 MiB: move data into collections",
 	wire.Code_COLLECTIONS_FULL: "its collections exceed the limit for one session: see `baton settings`",
-	wire.Code_STATE_TOO_NEW:    "the present owner's application is too old for its state: upgrade the application",
+	wire.Code_STATE_TOO_NEW:    "its state version is above that of the nodes' Go handlers: upgrade them. An app's version is in the key baton.app-version",
 	wire.Code_TOO_MANY:         "there are too many unfinished restores, revocations or alarms: retry in a minute",
 	wire.Code_CHANGE_MISMATCH:  "the restore has expired, or the session's slot has moved: begin again",
 	wire.Code_RETRY:            "its slot is moving to another cell, or its cell is recovering: retry",
@@ -31,29 +32,42 @@ func errNotRestored(session string, code wire.Code) error {
 		code,
 		"cannot restore session %q: %s",
 		session,
-		cmp.Or(restoreRefusals[code], "its content is invalid: use another backup"),
+		cmp.Or(restoreRefusals[code], "its content is invalid, or exceeds a limit"),
 	)
 }
 
-func (r restores) propose(ctx context.Context, cmd *wire.Command) (*wire.Result, error) {
-	if err := wire.CheckSessionID(cmd.Session()); err != nil {
+// propose commits steps for one session, and returns the result of the last. If that is refused, the error describes the
+// first refusal. Otherwise refusals do not matter: the pages of a repeated request come after the end of their restore.
+func (r restores) propose(ctx context.Context, steps ...*wire.Command) (*wire.Result, error) {
+	session := steps[0].Session()
+	if err := wire.CheckSessionID(session); err != nil {
 		return nil, err
 	}
-	res, err := r.cfg.Group.ProposeWait(ctx, cmd)
+	results, err := r.cfg.Group.ProposeWait(ctx, steps...)
 	if err != nil {
 		return nil, err
 	}
-	if code := res[0].GetCode(); code != wire.Code_OK {
-		return nil, errNotRestored(cmd.Session(), code)
+	last := results[len(results)-1]
+	for _, res := range results {
+		if last.GetCode() != wire.Code_OK && res.GetCode() != wire.Code_OK {
+			return nil, errNotRestored(session, res.GetCode())
+		}
 	}
-	return res[0], nil
+	return last, nil
 }
 
 func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.RestoreRef, error) {
+	var isTooNew bool // no node could serve the session
+	r.cfg.State.View(func(st *store.Reader) {
+		isTooNew = req.StateVersion > 0 && req.StateVersion > st.NewestReadableVersion()
+	})
+	if isTooNew {
+		return admin.RestoreRef{}, errNotRestored(req.ID, wire.Code_STATE_TOO_NEW)
+	}
 	res, err := r.propose(ctx, &wire.Command{Kind: &wire.Command_BeginRestore{BeginRestore: &wire.BeginRestore{
 		Session: req.ID, Nonce: req.Nonce, Overwrite: req.Overwrite, DryRun: req.DryRun, Bytes: req.Bytes, ItemBytes: req.ItemBytes,
 		SecretHash: req.SecretHash, TtlUs: req.TTLUS, Shared: req.Shared,
-		Identity: req.Identity, Address: req.Address, Token: req.TokenName, StateVersion: req.StateVersion,
+		Identity: req.Identity, Address: req.Address, Token: req.TokenName, StateVersion: req.StateVersion, IsNew: req.IsNew,
 	}}})
 	ref := admin.RestoreRef{ID: req.ID, Nonce: req.Nonce, Number: res.GetCurrent(), Replaces: res.GetEpoch() != 0}
 	r.cfg.State.View(func(st *store.Reader) {
@@ -65,37 +79,53 @@ func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.Re
 }
 
 func (r restores) stage(ctx context.Context, req admin.RestorePage) (struct{}, error) {
-	page := &wire.RestorePage{}
-	// An unknown field in the log would stop all nodes. Here it makes the sizes differ.
-	known := proto.UnmarshalOptions{DiscardUnknown: true}
-	if err := known.Unmarshal(req.Content, page); err != nil || proto.Size(page) != len(req.Content) {
-		return struct{}{}, wire.Errorf(wire.Code_BAD_REQUEST, "this node cannot read the page: use a command of the node's version")
+	step, err := decodePage(req.RestoreRef, req.Page, req.Content)
+	if err == nil {
+		_, err = r.propose(ctx, step)
 	}
-	if code := store.CheckRestorePage(page); code != wire.Code_OK {
-		return struct{}{}, errNotRestored(req.ID, code)
-	}
-	_, err := r.propose(ctx, &wire.Command{Kind: &wire.Command_StageRestore{StageRestore: &wire.StageRestore{
-		Session: req.ID, Nonce: req.Nonce, Restore: req.Number, Number: req.Page, Page: page,
-	}}})
 	return struct{}{}, err
 }
 
+// decodePage checks the content of a page, and returns the command that stages it.
+func decodePage(ref admin.RestoreRef, number uint64, content []byte) (*wire.Command, error) {
+	page := &wire.RestorePage{}
+	// An unknown field in the log would stop all nodes. Here it makes the sizes differ.
+	known := proto.UnmarshalOptions{DiscardUnknown: true}
+	if err := known.Unmarshal(content, page); err != nil || proto.Size(page) != len(content) {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "this node cannot read the page: use a command of the node's version")
+	}
+	if code := store.CheckRestorePage(page); code != wire.Code_OK {
+		return nil, errNotRestored(ref.ID, code)
+	}
+	return &wire.Command{Kind: &wire.Command_StageRestore{StageRestore: &wire.StageRestore{
+		Session: ref.ID, Nonce: ref.Nonce, Restore: ref.Number, Number: number, Page: page,
+	}}}, nil
+}
+
 func (r restores) end(ctx context.Context, req admin.RestoreEnd) (restored bool, err error) {
-	if len(req.Revocations) > wire.RestoreRevocationsMax {
-		return false, wire.Errorf(
-			wire.Code_TOO_MANY,
-			"cannot restore session %q: it has more than %d revocations",
-			req.ID,
-			wire.RestoreRevocationsMax,
-		)
+	switch {
+	case len(req.Revocations) > wire.RestoreRevocationsMax:
+		return false, wire.Errorf(wire.Code_TOO_MANY, "session %q has more than %d revocations", req.ID, wire.RestoreRevocationsMax)
+	case !req.FitsLastPages():
+		return false, wire.Errorf(wire.Code_BAD_REQUEST, "the last pages are too many or too large: stage them")
+	}
+	var steps []*wire.Command
+	for _, content := range req.LastPages {
+		step, err := decodePage(req.RestoreRef, req.Pages, content)
+		if err != nil {
+			return false, err
+		}
+		steps = append(steps, step)
+		req.Pages++
 	}
 	c := &wire.EndRestore{
-		Session: req.ID,
-		Nonce:   req.Nonce,
-		Restore: req.Number,
-		Pages:   req.Pages,
-		Abort:   req.Abort,
-		By:      cmp.Or(req.By, "operator"),
+		Session:  req.ID,
+		Nonce:    req.Nonce,
+		Restore:  req.Number,
+		Pages:    req.Pages,
+		Abort:    req.Abort,
+		Imported: req.Imported,
+		By:       cmp.Or(req.By, "operator"),
 	}
 	for _, v := range req.Revocations {
 		c.Revocations = append(
@@ -103,11 +133,11 @@ func (r restores) end(ctx context.Context, req admin.RestoreEnd) (restored bool,
 			&wire.Revocation{Identity: v.Identity, IssuedUs: v.At.UnixMicro(), UntilUs: uint64(max(v.EndsInUS, 0)), By: v.By},
 		)
 	}
-	res, err := r.propose(ctx, &wire.Command{Kind: &wire.Command_EndRestore{EndRestore: c}})
+	res, err := r.propose(ctx, append(steps, &wire.Command{Kind: &wire.Command_EndRestore{EndRestore: c}})...)
 	if err != nil || req.Abort && !res.GetDuplicate() {
 		return false, err
 	}
-	if !res.GetDuplicate() {
+	if !res.GetDuplicate() && !req.Imported {
 		r.cfg.Log.Info("a session was restored from a backup", "session", req.ID, "replaced", req.Replaces, "by", c.By)
 	}
 	if version := res.GetRecordVersion(); version != 0 {

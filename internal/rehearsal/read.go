@@ -80,7 +80,7 @@ func hasEnded(err error) bool {
 }
 
 func readSession(ctx context.Context, a *admin.Client, id string) (Counts, error) {
-	content, err := untilServed(ctx, a.ReadSession, admin.ReadRequest{ID: id, Values: true, Timers: true})
+	content, err := untilServed(ctx, a.ReadSession, admin.ReadRequest{ID: id, Values: true, Record: true})
 	if err != nil {
 		return Counts{}, err
 	}

@@ -129,6 +129,9 @@ func IsValidTTL(us uint64) bool {
 // ErrBadTTL is the error for any other TTL.
 var ErrBadTTL = Errorf(Code_BAD_REQUEST, "a ttl is a second to 90 days, or never")
 
+// AlarmPeriodMin is the shortest period of a recurring alarm.
+const AlarmPeriodMin = 10 * time.Millisecond
+
 // AlarmDelayMax bounds how far in the future an alarm is set.
 const AlarmDelayMax = 10 * 366 * 24 * time.Hour
 
@@ -171,7 +174,7 @@ const RevocationsMax = 1 << 18
 // Limits of restores of single sessions.
 const (
 	// RestoresMax bounds the unfinished restores of a cell.
-	RestoresMax = 64
+	RestoresMax = 256
 	// RestoreIdleMax is how long a restore waits for its next command, in log time without jumps.
 	RestoreIdleMax = time.Minute
 	// RestoreRevocationsMax bounds the revocations that come with one session (S6).

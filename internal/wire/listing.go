@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -78,15 +79,21 @@ func (l *Listing) WithoutUsers(users []string) *Listing {
 	return &Listing{Tags: slices.DeleteFunc(slices.Clone(l.Tags), isRemoved), Order: l.Order, Summary: l.Summary}
 }
 
+// ListingJSON is a listing in an export.
+type ListingJSON struct {
+	Tags    []string        `json:"tags"`
+	Order   int64           `json:"order"`
+	Summary json.RawMessage `json:"summary,omitempty"`
+}
+
 // JSON returns a valid listing as an operator's export shows it, or nil if l is nil.
 func (l *Listing) JSON() []byte {
 	if l == nil {
 		return nil
 	}
-	text, _ := json.Marshal(struct { // the summary is valid
-		Tags    []string        `json:"tags"`
-		Order   int64           `json:"order"`
-		Summary json.RawMessage `json:"summary,omitempty"`
-	}{l.Tags, l.Order, l.Summary})
-	return text
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)                                // the summary must not outgrow its limit
+	_ = encoder.Encode(ListingJSON{l.Tags, l.Order, l.Summary}) // the summary is valid
+	return bytes.TrimSpace(text.Bytes())
 }

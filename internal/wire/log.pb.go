@@ -6901,7 +6901,7 @@ func (x *CloseUnowned) GetEpoch() uint64 {
 
 // BeginRestore begins to restore a session from a backup, and returns the restore's number in Result.current and the
 // first epoch of the session that it will replace, if any, in Result.epoch. It is idempotent by nonce. Refusals:
-// BAD_REQUEST, SESSION_EXISTS, STATE_TOO_NEW, BUDGET_EXCEEDED, QUOTA_EXCEEDED, COLLECTIONS_FULL, TOO_MANY, OTHER_CELL;
+// BAD_REQUEST, SESSION_EXISTS, STATE_TOO_NEW, BUDGET_EXCEEDED, COLLECTIONS_FULL, TOO_MANY, OTHER_CELL;
 // RETRY during a handoff of the slot.
 type BeginRestore struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -6920,6 +6920,7 @@ type BeginRestore struct {
 	Address       []byte `protobuf:"bytes,12,opt,name=address,proto3" json:"address,omitempty"`
 	Token         string `protobuf:"bytes,13,opt,name=token,proto3" json:"token,omitempty"`
 	StateVersion  uint32 `protobuf:"varint,14,opt,name=state_version,json=stateVersion,proto3" json:"state_version,omitempty"`
+	IsNew         bool   `protobuf:"varint,15,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7038,6 +7039,13 @@ func (x *BeginRestore) GetStateVersion() uint32 {
 		return x.StateVersion
 	}
 	return 0
+}
+
+func (x *BeginRestore) GetIsNew() bool {
+	if x != nil {
+		return x.IsNew
+	}
+	return false
 }
 
 // StageRestore adds the next page to a restore. An earlier page is a duplicate. Refusals: CHANGE_MISMATCH if the restore
@@ -7189,6 +7197,7 @@ type EndRestore struct {
 	Abort         bool                   `protobuf:"varint,5,opt,name=abort,proto3" json:"abort,omitempty"`
 	Revocations   []*Revocation          `protobuf:"bytes,6,rep,name=revocations,proto3" json:"revocations,omitempty"` // session is ignored, and until_us is the time left
 	By            string                 `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
+	Imported      bool                   `protobuf:"varint,8,opt,name=imported,proto3" json:"imported,omitempty"` // records no OperatorAct, because those of one import would displace all others
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7265,6 +7274,13 @@ func (x *EndRestore) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *EndRestore) GetImported() bool {
+	if x != nil {
+		return x.Imported
+	}
+	return false
 }
 
 // BindClose binds an idempotency key to the session that a close is meant for, unless the key is bound already.
@@ -18611,7 +18627,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\">\n" +
 	"\fCloseUnowned\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\xeb\x02\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x82\x03\n" +
 	"\fBeginRestore\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1c\n" +
@@ -18627,7 +18643,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bidentity\x18\v \x01(\tR\bidentity\x12\x18\n" +
 	"\aaddress\x18\f \x01(\fR\aaddress\x12\x14\n" +
 	"\x05token\x18\r \x01(\tR\x05token\x12#\n" +
-	"\rstate_version\x18\x0e \x01(\rR\fstateVersion\"\xa0\x01\n" +
+	"\rstate_version\x18\x0e \x01(\rR\fstateVersion\x12\x15\n" +
+	"\x06is_new\x18\x0f \x01(\bR\x05isNew\"\xa0\x01\n" +
 	"\fStageRestore\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -18640,7 +18657,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\n" +
 	"collection\x18\x03 \x01(\v2\x1f.baton.wire.v1.CollectionChangeR\n" +
 	"collection\x120\n" +
-	"\alisting\x18\x04 \x01(\v2\x16.baton.wire.v1.ListingR\alisting\"\xcf\x01\n" +
+	"\alisting\x18\x04 \x01(\v2\x16.baton.wire.v1.ListingR\alisting\"\xeb\x01\n" +
 	"\n" +
 	"EndRestore\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
@@ -18649,7 +18666,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05pages\x18\x04 \x01(\x04R\x05pages\x12\x14\n" +
 	"\x05abort\x18\x05 \x01(\bR\x05abort\x12;\n" +
 	"\vrevocations\x18\x06 \x03(\v2\x19.baton.wire.v1.RevocationR\vrevocations\x12\x0e\n" +
-	"\x02by\x18\a \x01(\tR\x02by\"r\n" +
+	"\x02by\x18\a \x01(\tR\x02by\x12\x1a\n" +
+	"\bimported\x18\b \x01(\bR\bimported\"r\n" +
 	"\tBindClose\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x1f\n" +
 	"\vfirst_epoch\x18\x02 \x01(\x04R\n" +

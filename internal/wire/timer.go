@@ -47,7 +47,7 @@ func (id *TimerID) BelongsToApp() bool {
 // ReservedPrefix begins the labels of all timers but the alarms of nodes. Those must not use it, so that labels are unique.
 const ReservedPrefix = "baton."
 
-// Label returns the name under which operators and the failure hook know the timer. Nothing parses it.
+// Label returns the name under which operators and the failure hook know the timer.
 func (id *TimerID) Label() string {
 	switch id.GetKind() {
 	case TimerKind_TIMER_KIND_APP_ALARM:
@@ -63,6 +63,26 @@ func (id *TimerID) Label() string {
 		return ReservedPrefix + "returned/" + id.GetName()
 	}
 	return id.GetName()
+}
+
+// ParseTimerLabel returns an id that has a label, or nil if there is none. name is the id's name, and may be empty unless
+// that has a slash. A label does not tell whether a stream belongs to an app.
+func ParseTimerLabel(label, name string) *TimerID {
+	if !strings.HasPrefix(label, ReservedPrefix) {
+		return &TimerID{Name: label}
+	}
+	_, rest, _ := strings.Cut(label, "/")
+	if name == "" {
+		name, _, _ = strings.Cut(rest, "/")
+	}
+	for _, kind := range []TimerKind{
+		TimerKind_TIMER_KIND_APP_ALARM, TimerKind_TIMER_KIND_TASK, TimerKind_TIMER_KIND_STREAM, TimerKind_TIMER_KIND_RETURNED,
+	} {
+		if id := (&TimerID{Kind: kind, Name: name, Key: rest[min(len(name)+1, len(rest)):]}); id.Label() == label {
+			return id
+		}
+	}
+	return nil
 }
 
 // KeepsFailure reports whether the timer holds a failure that waits for an operator.

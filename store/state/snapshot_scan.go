@@ -70,7 +70,18 @@ func (r *Reader) ScanSession(id string, v SessionVisitor) SnapshotTime {
 			v.Revocation(revocation)
 		}
 	}
-	return snapshotTimeOf(r.TimeUS(), r.cluster.GetWallClock())
+	return r.SnapshotTime()
+}
+
+// SnapshotTime returns the time of the present state.
+func (r *Reader) SnapshotTime() SnapshotTime { return snapshotTimeOf(r.TimeUS(), r.WallClock()) }
+
+// LogStartUS returns the Unix time in microseconds that corresponds to log time 0, or 0 if that is unknown.
+func (t SnapshotTime) LogStartUS() int64 {
+	if t.UnixUS == 0 {
+		return 0
+	}
+	return t.UnixUS - int64(t.LogUS)
 }
 
 func snapshotTimeOf(logUS uint64, clock *wire.WallClock) SnapshotTime {

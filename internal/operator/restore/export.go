@@ -10,7 +10,11 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
+	"time"
 	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -22,7 +26,7 @@ func (x *Extract) ExportAll(w io.Writer) (sessions int, err error) {
 	out := bufio.NewWriterSize(w, pageBytes)
 	for s, err := range x.Sessions() {
 		if err == nil {
-			err = x.export(beginDocument(out, s.ID, s.Identity, ""), s)
+			err = x.export(beginDocument(out, s.RestoreRequest, ""), s)
 		}
 		if err != nil {
 			return sessions, err
@@ -36,7 +40,7 @@ func (x *Extract) ExportAll(w io.Writer) (sessions int, err error) {
 // Export writes a session as ExportAll does, but with each value on a line of its own.
 func (x *Extract) Export(w io.Writer, s *Session) error {
 	out := bufio.NewWriter(w)
-	if err := x.export(beginDocument(out, s.ID, s.Identity, "\n"), s); err != nil {
+	if err := x.export(beginDocument(out, s.RestoreRequest, "\n"), s); err != nil {
 		return err
 	}
 	return out.Flush()
@@ -45,13 +49,15 @@ func (x *Extract) Export(w io.Writer, s *Session) error {
 func (x *Extract) export(doc *document, s *Session) error {
 	if err := x.eachPage(s, func(page *wire.RestorePage) error {
 		for _, c := range page.GetKeys() {
-			doc.add(datum{Kind: "key", Key: c.GetKey()}, c.GetValue())
+			doc.add(datum{Kind: kindKey, Key: c.GetKey()}, c.GetValue())
 		}
 		for _, t := range page.GetTimers() {
-			doc.add(datum{Kind: "timer", Key: t.GetId().Label()}, t.GetPayload())
-			doc.noteTask(t.GetId())
+			doc.addTimer(t, s.saved.LogStartUS())
 		}
 		doc.addListing(page.GetListing().JSON())
+		if c := page.GetCollection(); c.GetList() && len(c.Items) == 0 {
+			doc.addEmptyList(c.Name, c.Last)
+		}
 		for _, item := range page.GetCollection().GetItems() {
 			d := datum{Kind: admin.KindMap, Collection: page.Collection.GetName(), Key: item.GetKey()}
 			if page.Collection.GetList() {
@@ -69,7 +75,7 @@ func (x *Extract) export(doc *document, s *Session) error {
 // ExportLive is Extract.Export for a session of a running cluster. It reads page by page, and does not stop the session.
 // So consistent is false if the session has changed meanwhile. It fails with SESSION_CLOSED if the id was opened again.
 func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (consistent bool, err error) {
-	first, err := a.ReadSession(ctx, admin.ReadRequest{ID: id, Values: true, Timers: true})
+	first, err := a.ReadSession(ctx, admin.ReadRequest{ID: id, Values: true, Record: true})
 	if err != nil {
 		return false, err
 	}
@@ -77,18 +83,24 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 	if err != nil {
 		return false, err
 	}
-	doc := beginDocument(bufio.NewWriter(w), id, info.Identity, "\n")
+	row := &wire.SessionRow{}
+	if err := proto.Unmarshal(first.Record, row); err != nil {
+		return false, err
+	}
+	doc := beginDocument(bufio.NewWriter(w), admin.RestoreRequest{
+		ID: id, Identity: row.Identity, TTLUS: row.TtlUs, Shared: row.Shared, StateVersion: row.StateVersion, IsNew: row.IsNew,
+	}, "\n")
 	for _, k := range first.Keys {
-		doc.add(datum{Kind: "key", Key: k.Key}, k.Value)
+		doc.add(datum{Kind: kindKey, Key: k.Key}, k.Value)
 	}
-	for _, t := range first.Timers {
-		doc.add(datum{Kind: "timer", Key: t.Key}, t.Value)
+	for _, t := range row.Timers {
+		doc.addTimer(changeOf(t), first.LogStartUS)
 	}
-	doc.addListing(first.Listing)
-	for _, t := range info.Contents.Tasks {
-		doc.noteTask(wire.TaskTimer(t.Name, t.Key))
-	}
+	doc.addListing(row.Listing.JSON())
 	for _, l := range info.Contents.AllCollections() {
+		if l.Kind == admin.KindList && l.Items == 0 {
+			doc.addEmptyList(l.Name, l.Last)
+		}
 		for req, more := (admin.ItemsRequest{ID: id, Collection: l.Name}), true; more; {
 			page, err := a.ReadItems(ctx, req)
 			if wire.CodeOf(err) == wire.Code_KEY_NOT_FOUND { // it was cleared meanwhile
@@ -115,12 +127,27 @@ func ExportLive(ctx context.Context, w io.Writer, a *admin.Client, id string) (c
 	}
 }
 
+// The kinds of values, besides admin.KindList and admin.KindMap.
+const (
+	kindKey       = "key"
+	kindTimer     = "timer"
+	kindListing   = "listing"
+	kindEmptyList = "empty_list" // its key is the number of the last item that the list has had
+)
+
+// ttlNever is the "ttl_s" of a session that does not expire.
+const ttlNever = -1
+
 // datum names one value of a session.
 type datum struct {
 	Kind       string `json:"kind"`
 	Collection string `json:"collection,omitempty"`
 	Task       string `json:"task,omitempty"` // the key of the task's timer, if the collection is that task's journal
 	Key        string `json:"key"`
+	// The remaining fields describe a timer.
+	Name   string    `json:"name,omitempty"` // of its handler, if that has a slash, which makes Key ambiguous
+	Due    time.Time `json:"due,omitzero"`   // only of an alarm that is going to run
+	EveryS float64   `json:"every_s,omitempty"`
 }
 
 // document writes the export of a session value by value. It is not valid JSON before its end.
@@ -132,16 +159,41 @@ type document struct {
 	tasks     map[string]string // the labels of the session's tasks, by the names of their journals
 }
 
-func beginDocument(w *bufio.Writer, id, identity, lineBreak string) *document {
+func beginDocument(w *bufio.Writer, s admin.RestoreRequest, lineBreak string) *document {
 	d := &document{w: w, lineBreak: lineBreak, tasks: map[string]string{}}
-	_, d.err = fmt.Fprintf(w, `{"id":%s,"identity":%s,"data":[`, encodeJSON(id), encodeJSON(identity))
+	ttlS := float64(s.TTLUS) / 1e6
+	if s.TTLUS == wire.TTLNeverUS {
+		ttlS = ttlNever
+	}
+	fmt.Fprintf(w, `{"id":%s,"identity":%s,`, encodeJSON(s.ID), encodeJSON(s.Identity))
+	if s.IsNew {
+		fmt.Fprint(w, `"new":true,`)
+	}
+	_, d.err = fmt.Fprintf(w, `"ttl_s":%s,"shared":%t,"state_version":%d,"data":[`, encodeJSON(ttlS), s.Shared, s.StateVersion)
 	return d
 }
 
-// noteTask makes the later items of a task's journal name the task. It ignores other timers.
-func (d *document) noteTask(id *wire.TimerID) {
-	if id.IsTask() {
-		d.tasks[wire.Journal(id.GetName(), id.GetKey())] = id.Label()
+// addTimer adds a timer whose times count from the Unix time logStartUS, which is 0 if it is unknown.
+func (d *document) addTimer(t *wire.TimerChange, logStartUS int64) {
+	id, state := t.GetId(), t.GetState()
+	v := datum{Kind: kindTimer, Key: id.Label()}
+	if strings.Contains(id.GetName(), "/") {
+		v.Name = id.GetName()
+	}
+	hasFailed := state.GetEveryUs() == 0 && (state.GetKept() != nil || state.GetFailure() != nil)
+	switch {
+	case id.IsTask():
+		d.tasks[wire.Journal(id.GetName(), id.GetKey())] = v.Key
+	case id.IsWork() && !id.IsStream() && !hasFailed && logStartUS != 0:
+		v.Due = time.UnixMicro(logStartUS + int64(cmp.Or(state.GetScheduledUs(), t.GetDueUs()))).UTC()
+		v.EveryS = float64(state.GetEveryUs()) / 1e6
+	}
+	d.add(v, t.GetPayload())
+}
+
+func (d *document) addEmptyList(name string, last uint64) {
+	if !wire.IsInternalList(name) {
+		d.add(datum{Kind: kindEmptyList, Collection: name, Key: strconv.FormatUint(last, 10)}, nil)
 	}
 }
 
@@ -156,7 +208,7 @@ func (d *document) add(v datum, value []byte) {
 // addListing adds the JSON of a session's listing, unless that is empty.
 func (d *document) addListing(text []byte) {
 	if len(text) > 0 {
-		d.add(datum{Kind: "listing"}, text)
+		d.add(datum{Kind: kindListing}, text)
 	}
 }
 
@@ -178,7 +230,7 @@ func encodeValue(value []byte) (field string, encoded []byte) {
 	return "text", encodeJSON(string(value))
 }
 
-func encodeJSON[T string | datum](v T) []byte {
+func encodeJSON[T string | float64 | datum](v T) []byte {
 	text, _ := json.Marshal(v) // cannot fail for these types
 	return text
 }

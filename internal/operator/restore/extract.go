@@ -1,5 +1,5 @@
-// Package restore takes sessions out of a backup, and restores them into a running cluster or exports them as JSON. It
-// runs in the operator's command, so no node sees a backup's private key.
+// Package restore reads sessions from a backup or from JSON, and restores them into a running cluster or exports them as
+// JSON. It runs in the operator's command, so no node sees a backup's private key.
 //
 // It decides no rule of a restore: store/restore.go does.
 package restore
@@ -38,6 +38,7 @@ type Extract struct {
 type Session struct {
 	admin.RestoreRequest // with the id, the sizes and the options
 	Keys, Items, Timers  int
+	Line                 int // on which it begins in the input of ReadLines; otherwise 0
 
 	saved *savedTime
 	pages span // their timers have a DueUs in the backup's log time
@@ -247,7 +248,7 @@ func (c *collector) Session(s *state.Session, departed bool) bool {
 	c.current = &indexEntry{File: c.file, Pages: span{From: c.into.spool.size}}
 	c.current.RestoreRequest = admin.RestoreRequest{
 		ID: s.ID, Bytes: uint64(s.Bytes()), ItemBytes: uint64(s.ItemBytes()), TTLUS: s.TTLUS, Shared: s.Shared,
-		Identity: s.Identity, Address: slices.Clone(s.Address), TokenName: s.Token, StateVersion: s.StateVersion,
+		Identity: s.Identity, Address: slices.Clone(s.Address), TokenName: s.Token, StateVersion: s.StateVersion, IsNew: s.IsNew,
 	}
 	if departed {
 		c.current.Kind = departedCopy
@@ -281,11 +282,16 @@ func (c *collector) Key(key string, value []byte) {
 	c.current.Keys++
 }
 
-func (c *collector) Timer(t *wire.Timer) {
+func changeOf(t *wire.Timer) *wire.TimerChange {
 	change := &wire.TimerChange{Id: t.GetId(), DueUs: t.GetDueUs(), Payload: t.GetPayload(), State: t.GetState()}
 	if t.GetAttempt() != nil { // the attempt belongs to the former life, so the next one is due
 		change.DueUs = 0
 	}
+	return change
+}
+
+func (c *collector) Timer(t *wire.Timer) {
+	change := changeOf(t)
 	c.reserve(proto.Size(change))
 	c.page.Timers = append(c.page.Timers, change)
 	if t.GetId().IsWork() {
@@ -304,17 +310,21 @@ func (c *collector) Item(collection, key string, value []byte) {
 		c.failIncomplete(collection)
 		return
 	}
-	l := c.collections[0]
+	c.collections[0].Count--
+	c.addItem(collection, c.collections[0].List, key, value)
+}
+
+// addItem adds an item to the page, which must have no other collection.
+func (c *collector) addItem(collection string, isList bool, key string, value []byte) {
 	c.reserve(state.EntryBytes(key, value))
 	if c.page.Collection == nil {
-		c.page.Collection = &wire.CollectionChange{Name: l.Name, List: l.List}
+		c.page.Collection = &wire.CollectionChange{Name: collection, List: isList}
 	}
 	change := c.page.Collection
 	change.Items = append(change.Items, &wire.ItemChange{Key: key, Value: value})
-	if l.List {
+	if isList {
 		change.Last = wire.ListNumber(key)
 	}
-	l.Count--
 	c.current.Items++
 }
 

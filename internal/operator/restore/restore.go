@@ -69,7 +69,7 @@ type Wait struct {
 	Name string `json:"name"`
 }
 
-// Restorer restores the sessions of an Extract, one at a time.
+// Restorer restores the sessions of an Extract. It is safe for concurrent use.
 type Restorer struct {
 	from    *Extract
 	to      *admin.Client
@@ -115,7 +115,7 @@ func (r *Restorer) Restore(ctx context.Context, s *Session, id string) (Outcome,
 		}
 		if err = r.complete(ctx, s, ref); err == nil {
 			out.Secret = hex.EncodeToString(secret)
-			if ref.Replaces && ref.Index != 0 {
+			if ref.Replaces && ref.Index != 0 && s.Line == 0 {
 				out.UndoIndex, out.UndoCell = r.findEnd(ctx, ref)-1, ref.Cell
 			}
 		}
@@ -141,15 +141,15 @@ func (r *Restorer) findEnd(ctx context.Context, ref admin.RestoreRef) uint64 {
 
 // complete sends the pages of a restore and ends it, or else aborts it.
 func (r *Restorer) complete(ctx context.Context, s *Session, ref admin.RestoreRef) (err error) {
-	end := admin.RestoreEnd{RestoreRef: ref}
-	if end.Pages, err = r.sendPages(ctx, s, ref); err == nil {
+	end := admin.RestoreEnd{RestoreRef: ref, Imported: s.Line != 0}
+	if err = r.sendPages(ctx, s, &end); err == nil {
 		end.Revocations, err = r.findRevocations(ctx, s, ref.ID)
 	}
 	if err != nil {
 		_, _ = r.abort(ctx, ref) // otherwise it expires
 		return err
 	}
-	if err = r.send(ctx, 0, func(ctx context.Context) error {
+	if err = r.send(ctx, len(slices.Concat(end.LastPages...)), func(ctx context.Context) error {
 		_, err := r.to.EndRestore(ctx, end)
 		return err
 	}); err == nil {
@@ -181,18 +181,23 @@ func (r *Restorer) abort(ctx context.Context, ref admin.RestoreRef) (restored bo
 	return restored, err
 }
 
-func (r *Restorer) sendPages(ctx context.Context, s *Session, ref admin.RestoreRef) (pages uint64, err error) {
-	err = r.from.eachPage(s, func(page *wire.RestorePage) error {
+// sendPages stages the pages of a session, except for the last ones, which it leaves in end.
+func (r *Restorer) sendPages(ctx context.Context, s *Session, end *admin.RestoreEnd) error {
+	return r.from.eachPage(s, func(page *wire.RestorePage) error {
 		r.convertTimers(page, s.saved)
 		content, err := proto.Marshal(page)
 		if err != nil || len(content) == 0 {
 			return err
 		}
-		req := admin.RestorePage{RestoreRef: ref, Page: pages, Content: content}
-		pages++
-		return r.send(ctx, len(content), func(ctx context.Context) error { return r.to.StageRestore(ctx, req) })
+		end.LastPages = append(end.LastPages, content)
+		for err == nil && !end.FitsLastPages() {
+			req := admin.RestorePage{RestoreRef: end.RestoreRef, Page: end.Pages, Content: end.LastPages[0]}
+			end.Pages++
+			end.LastPages = end.LastPages[1:]
+			err = r.send(ctx, len(req.Content), func(ctx context.Context) error { return r.to.StageRestore(ctx, req) })
+		}
+		return err
 	})
-	return pages, err
 }
 
 // convertTimers removes the timers that are not restored, with the outputs and journals of their tasks and the lists of

@@ -14,9 +14,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// AlarmPeriodMin is the shortest period of a recurring alarm.
-const AlarmPeriodMin = 10 * time.Millisecond
-
 // SetAlarm schedules a run of the application's alarm handler, which gets the name and the payload. The parameter after
 // is the delay until the first run. The parameter every is the period of a recurring alarm, or 0 for a single run.
 // SetAlarm replaces the session's alarm of the same name. It fails with BAD_KEY, VALUE_TOO_LARGE or BAD_REQUEST.
@@ -62,8 +59,8 @@ func (tx *Tx) setAlarm(id *wire.TimerID, after, every time.Duration, payload []b
 		return ErrValueTooLarge
 	case max(after, every) > wire.AlarmDelayMax:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an alarm is at most ten years away, not %v", max(after, every))
-	case every != 0 && every < AlarmPeriodMin:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the period of an alarm is at least %v, not %v", AlarmPeriodMin, every)
+	case every != 0 && every < wire.AlarmPeriodMin:
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the period of an alarm is at least %v, not %v", wire.AlarmPeriodMin, every)
 	}
 	return tx.ChangeTimer(&wire.TimerChange{
 		Id:      id,
