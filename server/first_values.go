@@ -36,6 +36,11 @@ func (n *Node) offerSettings(ctx context.Context) error {
 	set.FirstAccess = wire.NewAccessRules(narrowing, cmp.Or(set.Maker.Id, wire.UnknownMaker))
 	tuning, access := n.cluster.FSM().Tuning(), n.cluster.FSM().AccessRules()
 	if proto.Equal(set.FirstTuning.With(tuning), tuning) && proto.Equal(set.FirstAccess.With(access), access) {
+		var names []string
+		n.cluster.FSM().View(func(st *store.Reader) { names = n.cfg.differingSettings(st) })
+		if len(names) > 0 {
+			n.cfg.Log.Warn("this node follows the cluster's settings, not its own values: see `baton settings`", "settings", names)
+		}
 		return nil
 	}
 	cmd := &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}
@@ -77,13 +82,13 @@ func (c *Config) differingSettings(st *store.Reader) (names []string) {
 		note(name, tuning.Has(field) && !value.Equal(tuning.Get(field)))
 	}
 	own, policy := c.Backups.policy(), st.BackupPolicy()
-	if b := c.Backups; b != nil {
+	if b := c.Backups; b != nil && policy != nil {
 		note("backup-to", !own.HasSameTarget(policy))
 		note("backup-interval", b.Interval != 0 && own.GetIntervalUs() != policy.GetIntervalUs())
 		note("backup-retain", b.Retain != 0 && own.GetRetainUs() != policy.GetRetainUs())
 	}
 	keys, _ := c.BackupKeys.Texts()
-	note("backup-encrypt-to", len(keys) > 0 && !slices.Equal(keys, policy.GetKeys()))
+	note("backup-encrypt-to", len(keys) > 0 && policy != nil && !slices.Equal(keys, policy.GetKeys()))
 	slices.Sort(names)
 	return names
 }
