@@ -98,7 +98,7 @@ func (s *session) reserveMemory(sum store.Summary, user wire.CallerKey) bool {
 		return true
 	}
 	f.user = user
-	return s.holdMemory(sum.Identity, s.weighAlone(int(sum.Bytes-sum.ItemBytes)-wire.SessionBytesFixed))
+	return s.holdMemory(cmp.Or(sum.Sponsor, sum.Identity), s.weighAlone(int(sum.Bytes-sum.ItemBytes)-wire.SessionBytesFixed))
 }
 
 // admitsNodeRequest reports whether there is memory for a request from a node. Only users are refused: back ends, tasks and
@@ -151,7 +151,8 @@ func (s *session) countMemory() {
 		return
 	}
 	f.unmeasured = 0
-	switch data := s.act.dataBytes(); {
+	data := s.act.dataBytes()
+	switch {
 	case len(s.queues) > 0:
 		f.releaseHolding()
 		s.chargeClients(weigh(data) / len(s.queues))
