@@ -79,7 +79,7 @@ func (u *wakeups) poll(every time.Duration) {
 			switch {
 			case sweep:
 				from, mail, lost = 0, st.SessionsWithMessages(self), st.LostTasks(self)
-			case w.SessionsWithWaitingTasks() > 0: // those sessions stay overdue, and may be many
+			case w.SessionsWithWaitingTasks() > 0, w.cfg.Memory.AreSessionsCrowded(): // waiting sessions stay overdue, and may be many
 				from = until - min(until, microseconds(2*alarmAhead))
 			default:
 				lost = st.LostTasks(self)
