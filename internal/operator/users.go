@@ -39,7 +39,6 @@ func (a allCells) listUsers(ctx context.Context, req admin.UsersRequest) ([]admi
 func sessionsOfUser(st *store.Reader, identity string, page store.Page) (rows []store.Summary) {
 	for _, s := range st.SessionsOfUser(identity, page.After, page.Limit) {
 		row, _ := st.Session(s.ID)
-		row.ID = s.ID // the summary is empty while the session is between two cells
 		row.Bytes = uint64(s.Bytes)
 		rows = append(rows, row)
 	}
