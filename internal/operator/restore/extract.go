@@ -283,7 +283,7 @@ func (c *collector) Key(key string, value []byte) {
 }
 
 func changeOf(t *wire.Timer) *wire.TimerChange {
-	change := &wire.TimerChange{Id: t.GetId(), DueUs: t.GetDueUs(), Payload: t.GetPayload(), State: t.GetState()}
+	change := &wire.TimerChange{Id: t.GetId(), DueUs: t.GetDueUs(), Payload: t.GetPayload(), State: t.GetState(), User: t.GetUser()}
 	if t.GetAttempt() != nil { // the attempt belongs to the former life, so the next one is due
 		change.DueUs = 0
 	}

@@ -32,6 +32,7 @@ func TestLinesAreReadAsTheyWereExported(t *testing.T) {
 		`{"kind":"timer","key":"baton.task/pay/x/y","base64":"/wE="}`,
 		`{"kind":"timer","key":"undated","text":"x"}`,
 		`{"kind":"listing","key":"","json":{"tags":["a","b"],"order":-7,"summary":"<b>"}}`,
+		`{"kind":"map","collection":"app:files","key":"a","base64":"/wE="}`,
 		`{"kind":"empty_list","collection":"app:log","key":"5","text":""}`,
 		`{"kind":"list","collection":"l","key":"9","json":9}`,
 		`{"kind":"list","collection":"l","key":"10","json":10}`,

@@ -49,8 +49,7 @@ func (v *value) prepare() error {
 	if inList {
 		v.number, _ = strconv.ParseUint(v.Key, 10, 64)
 	}
-	ofApp := strings.HasPrefix(v.Collection, wire.AppCollectionPrefix) || !inCollection && strings.HasPrefix(v.Key, wire.AppPrefix)
-	mayBeEmpty := v.Kind == kindTimer || v.Kind == kindEmptyList
+	needsJSON := strings.HasPrefix(v.Key, wire.AppPrefix) && (v.Kind == kindKey || v.Kind == kindTimer && len(v.content) > 0)
 	switch {
 	case !inCollection && !slices.Contains([]string{kindKey, kindTimer, kindListing}, v.Kind):
 		return errors.New(`"kind" must be key, list, map, timer or listing`)
@@ -62,7 +61,7 @@ func (v *value) prepare() error {
 		return errors.New(`each value but a listing needs a "key"`)
 	case len(v.content) > wire.ValueBytesMax && !wire.IsInternalList(v.Collection):
 		return errValueTooLarge
-	case ofApp && !json.Valid(v.content) && (len(v.content) > 0 || !mayBeEmpty):
+	case needsJSON && !json.Valid(v.content):
 		return errors.New(`an app reads only JSON: use "json"`)
 	}
 	return nil
