@@ -47,7 +47,6 @@ func TestPageIsCurrent(t *testing.T) {
 		"Ops":           wire.EntryCommandsMax,
 		"Subscriptions": subscriptionsMax,
 		"Overworked":    errOverworked,
-		"Tracking":      errTracking,
 	})
 	if err != nil {
 		t.Fatal(err)
