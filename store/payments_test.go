@@ -121,6 +121,11 @@ func TestTicksLeaveTheOpenerAQuarter(t *testing.T) {
 	h.ok(as("ada", 0, h.openCmd("diary", "w1")))
 	h.ok(h.changeBy("ada", sized("a", userQuota/5)))
 	h.refuse(wire.Code_QUOTA_EXCEEDED, h.changeBy("ada", sized("b", userQuota/5)))
+
+	set := &wire.TimerChange{Id: &wire.TimerID{Name: "own"}}
+	h.ok(causedBy("ada", h.hookCmd(func(w *wire.Write) { w.Timers = []*wire.TimerChange{set} })))
+	h.tick(second)
+	h.ok(causedBy("ada", h.ranCmd("s", "own", sized("reminder", 1000))))
 }
 
 func TestWorkOfAGuestAtTheQuota(t *testing.T) {

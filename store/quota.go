@@ -19,7 +19,7 @@ const (
 	// hostingLimit is the usage up to which an opener pays for the replies and pushes of guests.
 	hostingLimit eighths = 6
 	callLimit    eighths = 8
-	// backgroundLimit lets the tasks and messages finish that a user has begun within the quota.
+	// backgroundLimit lets the alarms, tasks and messages finish that a user has begun within the quota.
 	backgroundLimit eighths = 16
 	// replyLimit applies to Writes that store nothing, but have a reply, pushes or a few small messages.
 	replyLimit eighths = 17
@@ -72,8 +72,8 @@ func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 		limit = backgroundLimit
 	}
 	switch {
-	case c.GetByOpener() && !isAlarm:
-		p.payer = payer{limit: limit, isOwn: c.GetDelivery() == nil}
+	case c.GetByOpener():
+		p.payer = payer{limit: limit, isOwn: !isAlarm && c.GetDelivery() == nil}
 		return
 	case !tx.CanPay(s, user):
 		p.payer = payer{limit: callLimit}
