@@ -23,6 +23,9 @@ const (
 	// acknowledgement. That is a little earlier than QUIC's keepalive, whose place the probe takes.
 	watchEvery     = 500 * time.Millisecond
 	idleCheckAfter = 3 * watchEvery
+	// flowBytesMin is how many bytes within watchEvery show that a node gets the client's acknowledgements. Without
+	// them it fills its congestion window once, and then sends two packets at a time (RFC 9002, 6.2.4).
+	flowBytesMin = 2500
 	// recoveryPoll is how often a session looks whether a silent line has answered after all.
 	recoveryPoll = 50 * time.Millisecond
 )
@@ -62,7 +65,16 @@ func (m *sessionMachine) noteData(now time.Duration) {
 func (m *sessionMachine) handlePart(now time.Duration, id int) {
 	if m.serving != nil && m.serving.id == id {
 		m.lastActivity, m.timeouts = now, 0
-		m.line.isDownloading = true
+		m.line.isDownloading, m.line.checkedAt = true, 0
+	}
+}
+
+// handleFlow is called while data flows on the line. The full queue of a slow line can drop each acknowledgement of a
+// probe, and the same packet of a frame, for many seconds.
+func (m *sessionMachine) handleFlow(now time.Duration) {
+	m.line.checkedAt = 0
+	if m.line.isDownloading {
+		m.handlePart(now, m.serving.id)
 	}
 }
 
@@ -145,8 +157,9 @@ func (r *progressReader) Read(b []byte) (int, error) {
 
 // connSilence says since when a connection has had the same AckMark.
 type connSilence struct {
-	mark  rpcnet.AckMark
-	since time.Duration
+	mark     rpcnet.AckMark
+	since    time.Duration
+	received uint64 // the connection's count of bytes at the last look
 }
 
 // watchLines has the sessions check their idle connections, until ctx ends. One session probes for all that share a
@@ -161,16 +174,20 @@ func (c *Client) watchLines(ctx context.Context) {
 					return
 				}
 				pc := s.streams[s.machine.serving.id].pc
-				silence, isKnown := before[pc]
-				if mark := pc.AckMark(); !isKnown || mark != silence.mark {
-					silence = connSilence{mark, now}
+				last, isKnown := before[pc]
+				silence := connSilence{pc.AckMark(), now, pc.Stats().BytesReceived}
+				if isKnown && silence.mark == last.mark {
+					silence.since = last.since
 				}
 				wait := idleCheckAfter
 				if _, hasProber := seen[pc]; hasProber {
 					wait += max(watchEvery, timeoutRTTs*pc.Stats().SmoothedRTT)
 				}
 				seen[pc] = silence
-				if now-silence.since >= wait {
+				switch {
+				case isKnown && silence.received-last.received >= flowBytesMin:
+					s.machine.handleFlow(now)
+				case now-silence.since >= wait:
 					s.machine.checkLine(now)
 				}
 			})

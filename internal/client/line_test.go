@@ -73,3 +73,20 @@ func TestProgressKeepsTheOwner(t *testing.T) {
 		}
 	}
 }
+
+// A line whose queue is full delivers packets, but neither acknowledgements nor the next part of a frame.
+func TestFlowKeepsALineWithoutAcknowledgements(t *testing.T) {
+	s := listening(t, 0, map[int]bool{})
+	s.write("w")
+	s.m.handlePart(s.now, 1)
+	s.m.checkLine(s.now)
+	for range 100 {
+		if did := s.pass(watchEvery); strings.Contains(did, "dial") {
+			t.Fatalf("the client did\n%s", did)
+		}
+		s.m.handleFlow(s.now)
+	}
+	if did := s.pass(3 * time.Second); !strings.Contains(did, "dial") {
+		t.Errorf("after the flow the client did\n%s", did)
+	}
+}
