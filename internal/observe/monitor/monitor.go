@@ -66,6 +66,7 @@ type Sources struct {
 		Shed(worker.Bottleneck) uint64
 		SignalCounts() *room.Counts
 		FollowedQueries() int
+		SessionsWithWaitingTasks() int
 	}
 	Database  func() cluster.DatabaseStats
 	Meter     *meter.Meter
