@@ -47,6 +47,8 @@ type taskShare struct {
 	waiters list.List // of *taskWaiter, oldest first
 }
 
+func (s *taskShare) oldest() *taskWaiter { return s.waiters.Front().Value.(*taskWaiter) }
+
 // taskWaiter stands for the due tasks of one user in one session.
 type taskWaiter struct {
 	session string
@@ -64,17 +66,32 @@ func newTaskQueue(limit int, clock env.Clock, wake func(session string)) *taskQu
 	return &taskQueue{limit: limit, clock: clock, wake: wake, shares: map[wire.CallerKey]*taskShare{}, sessions: map[string][]*taskWaiter{}}
 }
 
-// fits reports whether a share may grow by so many bytes. A user gets a sixteenth of the limit, or a single larger
-// attempt, and the back ends get half. The last eighth is for light users, of whom it holds at least 32.
-func (q *taskQueue) fits(s *taskShare, bytes int) bool {
-	own, all := q.limit/16, q.limit
+// isWithinShare reports whether a user may have so many more bytes. A user gets a sixteenth of the limit, or a single larger
+// attempt, and the back ends get half.
+func (q *taskQueue) isWithinShare(s *taskShare, bytes int) bool {
 	if s.user.IsZero() {
-		own = q.limit / 2
+		return s.used+bytes <= q.limit/2
 	}
-	if s.used+bytes > q.limit/256 {
-		all -= q.limit / 8
+	return s.used == 0 || s.used+bytes <= q.limit/16
+}
+
+// fits reports whether the node has so many more bytes for a user. The last eighth is for light users, of whom it holds at
+// least 32. Only they may pass first, the result of findFirst, which would otherwise starve if it is large.
+func (q *taskQueue) fits(s *taskShare, bytes int, first *taskShare) bool {
+	if s.used+bytes <= q.limit/256 {
+		return q.used+bytes <= q.limit
 	}
-	return (s.used == 0 || s.used+bytes <= own) && q.used+bytes <= all
+	return (first == nil || first == s) && q.isWithinShare(s, bytes) && q.used+bytes <= q.limit/8*7
+}
+
+// findFirst returns the share that has least among those that wait for the node's memory, or nil. q.mu is held.
+func (q *taskQueue) findFirst() (first *taskShare) {
+	for _, s := range q.backlog {
+		if (first == nil || s.used < first.used) && q.isWithinShare(s, s.oldest().bytes) {
+			first = s
+		}
+	}
+	return first
 }
 
 // acquire takes memory for an attempt, and returns the function that releases it. If the attempt must wait, acquire
@@ -83,18 +100,18 @@ func (q *taskQueue) acquire(session string, user wire.CallerKey, bytes int) (rel
 	bytes = min(bytes, q.limit/4) // so that the largest attempt can run on the smallest node
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	defer q.dispatch()
 	hasTurn := false
 	if w := q.findWaiter(session, user); w != nil {
 		hasTurn = w.queued == nil && bytes <= w.bytes
 		q.remove(w)
-		defer q.dispatch()
 	}
 	s := q.shares[user]
 	if s == nil {
 		s = &taskShare{user: user}
 		q.shares[user] = s
 	}
-	if !hasTurn && (s.waiters.Len() > 0 || !q.fits(s, bytes)) {
+	if !hasTurn && (s.waiters.Len() > 0 || !q.fits(s, bytes, q.findFirst())) {
 		q.enqueue(&taskWaiter{session: session, share: s, bytes: bytes})
 		return nil
 	}
@@ -116,19 +133,15 @@ func (q *taskQueue) charge(s *taskShare, bytes int) {
 	}
 }
 
-// dispatch reserves free memory for waiters, and wakes their sessions. The user who has least comes first. q.mu is held.
+// dispatch reserves free memory for waiters, and wakes their sessions. q.mu is held.
 func (q *taskQueue) dispatch() {
 	for {
-		var next *taskWaiter
-		for _, s := range q.backlog {
-			w := s.waiters.Front().Value.(*taskWaiter)
-			if (next == nil || s.used < next.share.used) && q.fits(s, w.bytes) {
-				next = w
-			}
-		}
-		if next == nil {
+		first := q.findFirst()
+		i := slices.IndexFunc(q.backlog, func(s *taskShare) bool { return q.fits(s, s.oldest().bytes, first) })
+		if i < 0 {
 			return
 		}
+		next := q.backlog[i].oldest()
 		q.dequeue(next)
 		q.charge(next.share, next.bytes)
 		next.otherWorkUS = 0

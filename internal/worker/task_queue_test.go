@@ -45,20 +45,22 @@ func (q *smallTaskQueue) expectWoken(t *testing.T, want ...string) {
 }
 
 func TestTasksOfHeavyUsersLeaveSpaceForANewcomer(t *testing.T) {
-	for _, bytes := range []int{attemptBytes, 100 << 10, 1 << 20, 17 << 20} {
-		q := newSmallTaskQueue()
-		q.fill("batch", "", bytes)
-		if q.used == 0 || q.used > q.limit/2 {
-			t.Errorf("with attempts of %d bytes, back ends have %d of %d", bytes, q.used, q.limit)
+	synctest.Test(t, func(t *testing.T) {
+		for _, bytes := range []int{attemptBytes, 100 << 10, 1 << 20, 17 << 20} {
+			q := newSmallTaskQueue()
+			q.fill("batch", "", bytes)
+			if q.used == 0 || q.used > q.limit/2 {
+				t.Errorf("with attempts of %d bytes, back ends have %d of %d", bytes, q.used, q.limit)
+			}
+			for i := range 30 {
+				q.fill("lobby", fmt.Sprint("eve", i), bytes)
+				q.fill("lobby", fmt.Sprint("eve", i), attemptBytes)
+			}
+			if len(q.fill("lobby", "ada", attemptBytes+100)) == 0 || q.used > q.limit {
+				t.Errorf("beside attempts of %d bytes, which have %d of %d, a newcomer's task waits", bytes, q.used, q.limit)
+			}
 		}
-		for i := range 30 {
-			q.fill("lobby", fmt.Sprint("eve", i), bytes)
-			q.fill("lobby", fmt.Sprint("eve", i), attemptBytes)
-		}
-		if len(q.fill("lobby", "ada", attemptBytes+100)) == 0 || q.used > q.limit {
-			t.Errorf("beside attempts of %d bytes, which have %d of %d, a newcomer's task waits", bytes, q.used, q.limit)
-		}
-	}
+	})
 }
 
 func TestLightestUserGetsTheNextTurn(t *testing.T) {
@@ -67,8 +69,8 @@ func TestLightestUserGetsTheNextTurn(t *testing.T) {
 	for i := range 6 {
 		q.fill(fmt.Sprint("eve", i), fmt.Sprint("eve", i), attemptBytes)
 	}
-	light := q.fill("ada", "ada", attemptBytes)
-	for _, release := range batch[:len(light)+1] {
+	q.fill("ada", "ada", 4*attemptBytes)
+	for _, release := range batch[:4] {
 		release()
 	}
 	q.expectWoken(t, "ada")
