@@ -8,18 +8,15 @@ import (
 
 // The types with which the other parts of a node read the state. Package state documents them.
 type (
-	Reader      = state.Reader
-	Cells       = state.Cells
-	Summary     = state.Summary
-	Counts      = state.Counts
-	Page        = state.Page
-	Snapshot    = state.Snapshot
-	BackupPart  = state.BackupPart
-	Event       = state.Event
-	Usage       = state.Usage
-	UserUsage   = state.UserUsage
-	UserSession = state.UserSession
-	KeyEvent    = keyspace.Event
+	Reader     = state.Reader
+	Cells      = state.Cells
+	Summary    = state.Summary
+	Counts     = state.Counts
+	Page       = state.Page
+	Snapshot   = state.Snapshot
+	BackupPart = state.BackupPart
+	Event      = state.Event
+	KeyEvent   = keyspace.Event
 )
 
 // The kinds of events.

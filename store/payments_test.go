@@ -45,7 +45,7 @@ func (h *harness) sendBy(user string, m *wire.Message) *wire.Command {
 	return causedBy(user, h.hookCmd(func(w *wire.Write) { w.Sends = []*wire.Message{m} }))
 }
 
-func (h *harness) usage(user string) Usage { return h.s.UsageOf(wire.UserKey(user)) }
+func (h *harness) usage(user string) state.Usage { return h.s.UsageOf(wire.UserKey(user)) }
 
 func (h *harness) wantBytes(user string, want int64) {
 	h.t.Helper()
@@ -65,7 +65,7 @@ func TestWhoeverAddsBytesPays(t *testing.T) {
 	h.refuse(wire.Code_QUOTA_EXCEEDED, h.changeBy("ada", put("more", "")))
 	h.ok(h.changeBy("bob", sized("bob", 1000)))
 	h.ok(h.changeBy("cy", sized("cy", 1000)))
-	if got := h.s.SessionsOfUser("eve", "", 10); !slices.Equal(got, []UserSession{{ID: "s", Bytes: userQuota}}) {
+	if got := h.s.SessionsOfUser("eve", "", 10); !slices.Equal(got, []state.UserSession{{ID: "s", Bytes: userQuota}}) {
 		t.Errorf("Eve's sessions are %v", got)
 	}
 	if got := h.s.Users("ada", 1); len(got) != 1 || got[0].Identity != "bob" || len(h.s.SessionsOfUser("eve", "s", 10)) > 0 {
@@ -155,7 +155,7 @@ func TestMessagesCountForTheirUser(t *testing.T) {
 		m.Open.Identity = "bob"
 		h.ok(h.sendBy("eve", m))
 	}
-	if h.s.HasSession("inbox3") || h.usage("eve").Sessions != 3 || h.usage("bob") != (Usage{}) {
+	if h.s.HasSession("inbox3") || h.usage("eve").Sessions != 3 || h.usage("bob") != (state.Usage{}) {
 		t.Fatalf("Eve has %+v, and Bob %+v", h.usage("eve"), h.usage("bob"))
 	}
 	letter := func(bytes int) *wire.Command {

@@ -27,7 +27,7 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 		out.Tuning = describeTuning(st.Cluster().GetTuning())
 		out.Access = describeAccess(st.Cluster().GetAccess())
 		out.OwnTuning = o.cfg.OwnTuning
-		identity, address := st.Quotas()
+		identity, address := st.Cluster().GetIdentityQuota(), st.Cluster().GetAddressQuota()
 		out.Identity = admin.Quota{Sessions: identity.GetSessions(), Bytes: identity.GetBytes()}
 		out.AddressBytes = address.GetBytes()
 		keys, used := st.KeyQuotas()

@@ -131,7 +131,6 @@ const (
 	Code_LEASE_OTHER_CONFIG Code = 231 // another configuration of voters is in force
 	Code_LEASE_WITHDRAWN    Code = 232 // the server has agreed to fence the incarnation
 	Code_LEASE_HELD         Code = 233 // the worker still renews its lease and cannot be fenced
-	Code_UNKNOWN_REQUEST    Code = 222 // no supported release sends it
 	Code_CONNECTION_FULL    Code = 223 // the connection has reached its session limit: use another
 	// Restarts and changes of voters.
 	Code_PREDECESSOR_ALIVE Code = 250 // the former incarnation is not known to be gone: it must be fenced first
@@ -284,7 +283,6 @@ var (
 		231: "LEASE_OTHER_CONFIG",
 		232: "LEASE_WITHDRAWN",
 		233: "LEASE_HELD",
-		222: "UNKNOWN_REQUEST",
 		223: "CONNECTION_FULL",
 		250: "PREDECESSOR_ALIVE",
 		251: "QUORUM_AT_RISK",
@@ -421,7 +419,6 @@ var (
 		"LEASE_OTHER_CONFIG":     231,
 		"LEASE_WITHDRAWN":        232,
 		"LEASE_HELD":             233,
-		"UNKNOWN_REQUEST":        222,
 		"CONNECTION_FULL":        223,
 		"PREDECESSOR_ALIVE":      250,
 		"QUORUM_AT_RISK":         251,
@@ -617,7 +614,7 @@ const file_wire_code_proto_rawDesc = "" +
 	"\rREASON_FAILED\x10\x01\x12\x14\n" +
 	"\x10REASON_CANCELLED\x10\x02\x12\x0f\n" +
 	"\vREASON_LOST\x10\x03\x12\x13\n" +
-	"\x0fREASON_TOO_SLOW\x10\x04*\xc3\x14\n" +
+	"\x0fREASON_TOO_SLOW\x10\x04*\xad\x14\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -722,7 +719,6 @@ const file_wire_code_proto_rawDesc = "" +
 	"\x0fLEASE_WITHDRAWN\x10\xe8\x01\x12\x0f\n" +
 	"\n" +
 	"LEASE_HELD\x10\xe9\x01\x12\x14\n" +
-	"\x0fUNKNOWN_REQUEST\x10\xde\x01\x12\x14\n" +
 	"\x0fCONNECTION_FULL\x10\xdf\x01\x12\x16\n" +
 	"\x11PREDECESSOR_ALIVE\x10\xfa\x01\x12\x13\n" +
 	"\x0eQUORUM_AT_RISK\x10\xfb\x01\x12\x15\n" +

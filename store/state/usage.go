@@ -133,11 +133,6 @@ func (r *Reader) OpenerAllowance(s *Session) Allowance {
 	return r.Allowance(s.Opener())
 }
 
-// Quotas returns the quota per identity and the quota per address. Each is nil if unset.
-func (r *Reader) Quotas() (identity, address *wire.Quota) {
-	return r.cluster.GetIdentityQuota(), r.cluster.GetAddressQuota()
-}
-
 // UserUsage is the Usage of the user with an identity.
 type UserUsage struct {
 	Identity string
