@@ -21,6 +21,7 @@ var commandLineOnly = map[string]bool{
 	"baton session restore overwrite": true, "baton session restore prefix": true, "baton session restore as": true,
 	"baton session restore run-alarms-and-tasks": true, "baton export session": true,
 	"baton session restore undo": true, "baton export from": true, "baton export prefix": true,
+	"baton import overwrite": true, "baton import ttl": true, "baton import shared": true, "baton import state-version": true,
 	"baton pki issue name": true, "baton pki renew name": true, "baton token create name": true,
 	"baton token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
 	"baton session close identity": true, "baton session close yes": true, "baton session list identity": true, "baton top users": true,

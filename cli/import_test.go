@@ -111,6 +111,7 @@ func TestImport(t *testing.T) {
 		first := decodeLines[importResult](t, s.importText(t, line, exitOK, options+" --json", "imported 1 of 1", "revocations"))[0]
 		rig.Must(t, s.resume(t, s.machine["BATON_PKI"], first.ID, first.Secret))
 		changed := strings.Replace(line, "first", "second", 1)
+		s.machine["BATON_OVERWRITE"] = "true" // only the command line may ask for that
 		s.importText(t, changed, exitOK, options, "skipped 1")
 		s.expect(t, exitOK, "export --session row", "first", `"ttl_s":-1,"shared":false`, `"collection":"l","key":"5"`)
 		s.importText(t, changed, exitOK, "--overwrite --ttl 1h --shared --state-version 0")
