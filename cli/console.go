@@ -89,6 +89,17 @@ func (con *console) logf(format string, args ...any) {
 	}
 }
 
+// progressLog returns a function like logf that drops the lines within progressEvery of its creation or its last line.
+func (con *console) progressLog() func(format string, args ...any) {
+	last := time.Now()
+	return func(format string, args ...any) {
+		if time.Since(last) >= progressEvery {
+			last = time.Now()
+			con.logf(format, args...)
+		}
+	}
+}
+
 // truncateList returns the first limit items of list, and prints a hint if there are more.
 func truncateList[T any](con *console, list []T, limit int) []T {
 	if len(list) <= limit {

@@ -13,9 +13,6 @@ import (
 	"github.com/baton-cluster/baton/admin"
 )
 
-// eraseReportEvery is the time between two lines of progress.
-const eraseReportEvery = 2 * time.Second
-
 // eraseRemains lists what no erasure removes. docs/operations/erasure.md explains each.
 var eraseRemains = []string{
 	"backups, until they are pruned",
@@ -70,7 +67,7 @@ func newEraseCmd(con *console) *cobra.Command {
 func runErase(ctx context.Context, con *console, a *admin.Client) error {
 	var reported time.Time
 	nodes, err := a.Erase(ctx, func(nodes []admin.ErasureProgress) {
-		if time.Since(reported) < eraseReportEvery {
+		if time.Since(reported) < progressEvery {
 			return
 		}
 		reported = time.Now()

@@ -32,7 +32,7 @@ type sessionImport struct {
 	options  restore.Options
 	defaults restore.Defaults
 
-	logged             time.Time // when the last line of progress was printed
+	logProgress        func(format string, args ...any)
 	imported, existing int
 	failures           []error
 	hasStopped         bool // no further session is sent
@@ -87,7 +87,7 @@ func (c *sessionImport) run(ctx context.Context, file string) error {
 	defer a.Close()
 	var extract *restore.Extract
 	var input restore.Input
-	c.logged = time.Now()
+	c.logProgress = c.con.progressLog()
 	if err := untilInterrupted(ctx, func() (err error) {
 		extract, input, err = c.read(file)
 		return err
@@ -124,13 +124,6 @@ func (c *sessionImport) read(file string) (*restore.Extract, restore.Input, erro
 		in = f
 	}
 	return restore.ReadLines(in, c.defaults, func(sessions int) { c.logProgress("read %d sessions", sessions) })
-}
-
-func (c *sessionImport) logProgress(format string, args ...any) {
-	if time.Since(c.logged) >= progressEvery {
-		c.logged = time.Now()
-		c.con.logf(format, args...)
-	}
 }
 
 // importResult is the outcome for one line. Its JSON is a line in the output of "import".

@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -29,9 +28,6 @@ func newRedisCmd(con *console) *cobra.Command {
 	)
 	return cmd
 }
-
-// copyProgressInterval is how often "redis import" and "redis export" print their progress.
-const copyProgressInterval = 5 * time.Second
 
 // newRedisCopyCmd returns "redis import" if in is set, and "redis export" otherwise.
 func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
@@ -70,13 +66,8 @@ func newRedisCopyCmd(con *console, name, short string, in bool) *cobra.Command {
 		if !in {
 			from, to = cluster, other
 		}
-		last := time.Now()
-		n, err := redis.CopyKeys(ctx, from, to, match, func(n redis.Copied) {
-			if time.Since(last) > copyProgressInterval {
-				last = time.Now()
-				con.logf("%d keys so far", n.Copied+n.Present)
-			}
-		})
+		logProgress := con.progressLog()
+		n, err := redis.CopyKeys(ctx, from, to, match, func(n redis.Copied) { logProgress("%d keys so far", n.Copied+n.Present) })
 		if err != nil {
 			return localError{fmt.Errorf("failed after %d keys: %w; run the command again, the copied keys are kept", n.Copied, err)}
 		}

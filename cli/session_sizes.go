@@ -91,16 +91,13 @@ func insertByBytes[T any](list []T, v T, bytes func(T) uint64) []T {
 // listSizes prints the sizes of the sessions that match f, and the f.Limit largest of them. It asks for one page at a
 // time, so no node keeps any state for it.
 func listSizes(ctx context.Context, con *console, a *admin.Client, timeout time.Duration, f admin.SessionFilter) error {
-	report, logged := newSizeReport(f.Limit), time.Now()
+	report, logProgress := newSizeReport(f.Limit), con.progressLog()
 	for s, err := range eachSession(ctx, a, timeout, f) {
 		if err != nil {
 			return err
 		}
 		report.add(s)
-		if time.Since(logged) > progressEvery {
-			con.logf("counted %d sessions", report.Total.Sessions)
-			logged = time.Now()
-		}
+		logProgress("counted %d sessions", report.Total.Sessions)
 	}
 	report.endType()
 	con.print(report, report.print)

@@ -76,13 +76,8 @@ func rehearse(ctx context.Context, con *console, flags sourceFlags, source strin
 		return out, violation{"the restored copy does not start: " + err.Error()}
 	}
 	out.RestoreUS = time.Since(began).Microseconds()
-	printed := time.Now()
-	out.Counts, err = c.ReadAll(ctx, func(sessions int) {
-		if time.Since(printed) >= progressEvery {
-			printed = time.Now()
-			con.logf("read %d sessions", sessions)
-		}
-	})
+	logProgress := con.progressLog()
+	out.Counts, err = c.ReadAll(ctx, func(sessions int) { logProgress("read %d sessions", sessions) })
 	if err != nil {
 		return out, violation{"the restored copy cannot be read: " + err.Error()}
 	}

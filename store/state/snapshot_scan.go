@@ -30,6 +30,8 @@ type SessionVisitor interface {
 type SnapshotTime struct {
 	LogUS  uint64
 	UnixUS int64 // 0 if the log had not been compared with the wall clock yet
+	// PausedUS is the jump of log time that has followed a restore of the cluster, or 0. It does not count for waits.
+	PausedUS uint64
 }
 
 // ScanSessions passes the sessions in the records of a Snapshot to a visitor, in constant memory. Unlike Machine.Load it
@@ -88,6 +90,11 @@ func snapshotTimeOf(logUS uint64, clock *wire.WallClock) SnapshotTime {
 	at := SnapshotTime{LogUS: logUS}
 	if clock != nil {
 		at.UnixUS = int64(logUS-clock.GetJumpedUs()) + clock.GetOffsetUs()
+	}
+	for _, j := range clock.GetJumps() {
+		if j.GetRestoredUs() != 0 {
+			at.PausedUS = j.GetToUs() - j.GetFromUs()
+		}
 	}
 	return at
 }

@@ -50,12 +50,7 @@ type savedRevocation struct {
 }
 
 // savedTime is the moment at which one file of a backup was written.
-type savedTime struct {
-	state.SnapshotTime
-	// pausedUS is the jump of log time after the restore of the file's cluster, which does not count for waits. It is 0 if
-	// there was no such jump.
-	pausedUS uint64
-}
+type savedTime struct{ state.SnapshotTime }
 
 // logTimeAt returns the log time that the file's cluster would have at a later moment.
 func (t *savedTime) logTimeAt(now time.Time) uint64 {
@@ -223,10 +218,8 @@ func (c *collector) beginFile(number int) {
 func (c *collector) readFile(file backup.Info, r io.Reader) error {
 	c.beginFile(len(c.files))
 	c.files = append(c.files, file)
-	err := fsm.ReadRecords(r, func(next func() (*wire.SnapshotRecord, error)) error {
-		clock := clockFinder{source: next}
-		at, err := state.ScanSessions(clock.next, c)
-		*c.saved = savedTime{at, jumpAfterRestoreUS(clock.found)}
+	err := fsm.ReadRecords(r, func(next func() (*wire.SnapshotRecord, error)) (err error) {
+		c.saved.SnapshotTime, err = state.ScanSessions(next, c)
 		return err
 	})
 	c.endSession()
@@ -236,7 +229,7 @@ func (c *collector) readFile(file backup.Info, r io.Reader) error {
 // readSession collects one session from the state of a cell.
 func (c *collector) readSession(r *state.Reader, id string) {
 	c.beginFile(int(r.Cells().ID()))
-	*c.saved = savedTime{r.ScanSession(id, c), jumpAfterRestoreUS(r.WallClock())}
+	c.saved.SnapshotTime = r.ScanSession(id, c)
 	c.endSession()
 }
 
