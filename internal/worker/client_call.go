@@ -127,7 +127,7 @@ func (q *queue) finish(b *batch, r *request, res *wire.Result, err error) {
 		if code == wire.Code_REPLY_CACHE_FULL || code == wire.Code_OUTBOX_FULL {
 			s.requestAck(q)
 		}
-		s.sendResponse(q, r, &wire.Response{Code: code, Message: errorMessage(err)})
+		s.refuseRequest(q, r, code, errorMessage(err))
 	}
 }
 
@@ -170,4 +170,9 @@ func (s *session) sendResponse(q *queue, r *request, resp *wire.Response) {
 		resp.Epoch = s.act.epoch
 	}
 	s.w.sendAndCountResponse(q.att, &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: resp}})
+}
+
+// refuseRequest answers a request with an error that leaves its seq unused. s.mu is held.
+func (s *session) refuseRequest(q *queue, r *request, code wire.Code, message string) {
+	s.sendResponse(q, r, &wire.Response{Code: code, Message: message})
 }

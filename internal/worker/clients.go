@@ -35,6 +35,14 @@ func (s *session) removeClient(client string) {
 	}
 }
 
+// queueOf returns the queue of an attachment, or nil if its client has left or has a newer stream. s.mu is held.
+func (s *session) queueOf(att *attachment) *queue {
+	if q := s.queues[att.name]; q != nil && q.att == att {
+		return q
+	}
+	return nil
+}
+
 // clients iterates over the queues of all connected clients: first those that may write, then the listeners in order of
 // arrival. The loop's body may remove the current queue. s.mu is held.
 //

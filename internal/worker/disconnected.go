@@ -164,7 +164,7 @@ func (d *disconnectedClients) detachEnded(ended map[sessionClient]*attachment) {
 func (s *session) detachUnlessReturned(att *attachment) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if q := s.queues[att.name]; q == nil || q.att != att {
+	if s.queueOf(att) == nil {
 		return false
 	}
 	s.enqueueOp(detachOp(att, false))

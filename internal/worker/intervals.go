@@ -43,13 +43,7 @@ func (r *servedRing) list() []Served {
 // intervals that have ended come first, and only the latest servedMax of those are kept.
 func (w *Worker) OwnershipIntervals() []Served {
 	out := w.served.list()
-	w.mu.RLock()
-	all := make([]*session, 0, len(w.sessions))
-	for _, s := range w.sessions {
-		all = append(all, s)
-	}
-	w.mu.RUnlock()
-	for _, s := range all {
+	for _, s := range w.allSessions() {
 		s.mu.Lock()
 		if s.act != nil {
 			sv := s.act.servedInterval(s.id)

@@ -37,7 +37,7 @@ func (m *markers) proposeMarker() {
 	m.mu.Unlock()
 
 	owner := batch[0].act.owner
-	cmd := &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: owner}}}
+	cmd := newMarker(owner)
 	m.w.propose([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
 		m.mu.Lock()
 		m.inFlight = false
@@ -75,4 +75,8 @@ func (rd *read) handleMarkerResult(confirmed bool, res []*wire.Result) {
 	}
 	s.act.noteOwnership(res[0])
 	rd.sendResponse()
+}
+
+func newMarker(owner *wire.Owner) *wire.Command {
+	return &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: owner}}}
 }

@@ -50,9 +50,7 @@ func (r *renewals) noteUse(sum store.Summary) time.Duration {
 
 // noteUseOf is noteUse for the session that the local replica has under an id.
 func (r *renewals) noteUseOf(id string) time.Duration {
-	var sum store.Summary
-	r.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
-	return r.noteUse(sum)
+	return r.noteUse(r.w.readSummary(id))
 }
 
 // propose proposes a RenewSession, unless another is under way. If it fails, the next use proposes another.

@@ -29,6 +29,12 @@ func (w *Worker) appliedIndex() (index uint64) {
 	return index
 }
 
+// readSummary returns a session as the local replica has it, or the zero value.
+func (w *Worker) readSummary(id string) (sum store.Summary) {
+	w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
+	return sum
+}
+
 // awaitReplica returns when the local replica has applied a log index, or ctx has ended.
 func (w *Worker) awaitReplica(ctx context.Context, index uint64) error {
 	if w.appliedIndex() >= index {

@@ -31,8 +31,8 @@ func (w *Worker) serveFrames(att *attachment, id string) {
 // stream continues.
 func (s *session) handleFrame(att *attachment, f *wire.ClientFrame) bool {
 	s.mu.Lock()
-	q := s.queues[att.name]
-	if q == nil || q.att != att || s.act == nil {
+	q := s.queueOf(att)
+	if q == nil || s.act == nil {
 		s.mu.Unlock()
 		return false
 	}
@@ -152,7 +152,7 @@ func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 		r.caller.expires = s.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
 	}
 	if r.seq == 0 || r.prev >= r.seq || r.ack > r.seq {
-		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "seq must be above prev and not below ack"})
+		s.refuseRequest(q, r, wire.Code_BAD_REQUEST, "seq must be above prev and not below ack")
 		return nil
 	}
 	q.att.recordPause(s, f.GetWaitedUs())
@@ -184,7 +184,7 @@ const timeoutUSMax = 100 * 365 * 24 * 3600 * 1_000_000
 func (s *session) handleCancel(q *queue, f *wire.CancelReq) {
 	r := &request{client: q.att.client, seq: f.GetSeq(), prev: f.GetPrev(), ack: f.GetAck(), cancel: true}
 	if r.seq == 0 || r.prev >= r.seq || r.ack > r.seq {
-		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "seq must be above prev and not below ack"})
+		s.refuseRequest(q, r, wire.Code_BAD_REQUEST, "seq must be above prev and not below ack")
 		return
 	}
 	s.admitWrite(q, r)
@@ -208,11 +208,11 @@ func (s *session) admitWrite(q *queue, r *request) {
 		return
 	}
 	if len(q.bySeq) >= waitingMax {
-		s.sendResponse(q, r, &wire.Response{Code: wire.Code_TOO_MANY, Message: "too many requests without an answer"})
+		s.refuseRequest(q, r, wire.Code_TOO_MANY, "too many requests without an answer")
 		return
 	}
 	if other := q.waiting[r.prev]; other != nil {
-		s.sendResponse(q, r, &wire.Response{Code: wire.Code_BAD_REQUEST, Message: "another request has the same previous write"})
+		s.refuseRequest(q, r, wire.Code_BAD_REQUEST, "another request has the same previous write")
 		return
 	}
 	if !r.cancel && s.shedRequest(q, r, s.w.demandOf(s.id, r, q.att.grant.Key())) {
@@ -246,7 +246,7 @@ func (s *session) replyFromCache(q *queue, r *request) bool {
 	if r.prev < win.last {
 		// A write that this request does not know of was committed after its
 		// predecessor.
-		s.sendResponse(q, r, &wire.Response{Code: wire.Code_SEQ_MISMATCH, Message: "the previous write is not the last on record"})
+		s.refuseRequest(q, r, wire.Code_SEQ_MISMATCH, "the previous write is not the last on record")
 		return true
 	}
 	return false

@@ -19,8 +19,8 @@ func (w *Worker) isAfterDelay() bool {
 // because the log did not answer. keepAttachment then starts the wait for the client's return, and reports true. s.mu
 // is held.
 func (s *session) keepAttachment(att *attachment) bool {
-	q := s.queues[att.name]
-	if q == nil || q.att != att || q.leaving || att.listens || !att.awaited && !s.w.isAfterDelay() {
+	q := s.queueOf(att)
+	if q == nil || q.leaving || att.listens || !att.awaited && !s.w.isAfterDelay() {
 		return false
 	}
 	att.awaited = true

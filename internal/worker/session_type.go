@@ -118,8 +118,7 @@ func (c *committed) isEmpty() bool { return c.bytes == 0 && len(c.collections) =
 
 // wakeForCreation activates a new session of this worker, so that it is created even if nobody uses it.
 func (u *wakeups) wakeForCreation(id string) {
-	var sum store.Summary
-	u.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
+	sum := u.w.readSummary(id)
 	if sum.IsNew && u.w.isOwner(sum.Owner) && (u.w.canCreate(id) || u.w.app.AppHooks(id).Away) {
 		u.wakeSession(id, func(*session) bool { return true })
 	}

@@ -68,7 +68,7 @@ func (w *Worker) probeLog() {
 	if self.GetIncarnation() == 0 {
 		return
 	}
-	w.propose([]*wire.Command{{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: self}}}}, func([]*wire.Result, error) {})
+	w.propose([]*wire.Command{newMarker(self)}, func([]*wire.Result, error) {})
 }
 
 // sendClientsAway ends the streams of the clients that the callback selects, so that they try another node. It returns

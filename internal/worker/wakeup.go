@@ -74,7 +74,7 @@ func (u *wakeups) poll(every time.Duration) {
 			continue
 		}
 		var due, lost, mail []string
-		self, from, until := w.selfAsOwner(), uint64(state.DueAlwaysUS+1), w.cfg.LogTime()+uint64(alarmAhead.Microseconds())
+		self, from, until := w.selfAsOwner(), uint64(state.DueAlwaysUS+1), w.cfg.LogTime()+microseconds(alarmAhead)
 		w.cfg.View(func(st *store.Reader) {
 			switch {
 			case sweep:
@@ -162,8 +162,7 @@ func (u *wakeups) wakeForMessages(id string) {
 // wakeSession starts the session's actor, and activates the session if necessary. It reports whether it has: it does
 // nothing if the local replica shows another owner, or if there is no memory. A later poll then finds the work again.
 func (u *wakeups) wakeSession(id string, mark func(*session) bool) (isAwake bool) {
-	var sum store.Summary
-	u.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
+	sum := u.w.readSummary(id)
 	if sum.Owner.GetWorker() != u.w.cfg.ID {
 		return false
 	}
@@ -232,7 +231,7 @@ func (s *session) deactivateIfIdle() {
 // local replica still shows counts too, because the worker would otherwise activate the session again at once. s.mu is
 // held.
 func (s *session) hasAlarmDueSoon() bool {
-	soon := s.w.cfg.LogTime() + uint64(alarmAhead.Microseconds())
+	soon := s.w.cfg.LogTime() + microseconds(alarmAhead)
 	if s.nextTimerUS() <= soon {
 		return true
 	}
