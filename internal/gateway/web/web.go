@@ -197,7 +197,7 @@ func (g *Gateway) withHandlers(next http.Handler) http.Handler {
 // logRefusedPage counts a page that cannot connect, and logs why, because browsers hide the reason from
 // the page.
 func (g *Gateway) logRefusedPage(r *http.Request, why string) {
-	g.server.CountRefusal(wire.Code_PERMISSION_DENIED)
+	r.Context().Value(socketKey{}).(*socket).onRefusal(wire.Code_PERMISSION_DENIED)
 	last, now := g.warned.Load(), g.cfg.Now().UnixNano()
 	if now-last >= int64(warnEvery) && g.warned.CompareAndSwap(last, now) {
 		g.cfg.Log.Warn(why, "origin", r.Header.Get("Origin"), "remote", r.RemoteAddr)

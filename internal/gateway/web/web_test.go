@@ -552,17 +552,22 @@ func TestRefusedPagesAreLogged(t *testing.T) {
 		{"https://node.example.com", "pass on the headers Upgrade and Connection", http.StatusUpgradeRequired},
 	} {
 		log.Reset()
+		refusals := 0
+		s := &socket{onRefusal: func(wire.Code) { refusals++ }}
 		for range 10 {
 			r, w := httptest.NewRequest(http.MethodGet, "http://node.example.com/baton", nil), httptest.NewRecorder()
 			r.Header.Set("Origin", tc.origin)
 			r.Header.Set("Sec-WebSocket-Protocol", SubprotocolMux)
-			g.http.Handler.ServeHTTP(w, r.WithContext(withSocket(r.Context(), &socket{})))
+			g.http.Handler.ServeHTTP(w, r.WithContext(withSocket(r.Context(), s)))
 			if w.Code != tc.code {
 				t.Fatalf("%d: the answer is %d", i, w.Code)
 			}
 		}
 		if n := strings.Count(log.String(), tc.warning); n != 1 || strings.Count(log.String(), "\n") != 1 {
 			t.Errorf("%d: %d warnings, want one:\n%s", i, n, &log)
+		}
+		if refusals != 10 {
+			t.Errorf("%d: %d refusals are counted", i, refusals)
 		}
 		now = now.Add(warnEvery)
 	}
