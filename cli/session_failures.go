@@ -91,25 +91,20 @@ func (c *failureCommand) run(ctx context.Context, ids []string) error {
 
 // resolveAll continues after the error of a session, so that one session cannot block the others.
 func (c *failureCommand) resolveAll(ctx context.Context, a *admin.Client) error {
-	for filter := (admin.SessionFilter{Failures: true, Prefix: c.prefix, Limit: sessionsListed}); ; {
-		timed, cancel := context.WithTimeout(ctx, c.timeout)
-		page, err := a.Sessions(timed, filter)
-		cancel()
-		if err != nil || len(page) == 0 {
+	for s, err := range eachSession(ctx, a, c.timeout, admin.SessionFilter{Failures: true, Prefix: c.prefix}) {
+		if err != nil {
 			return err
 		}
-		for _, s := range page {
-			switch err := c.resolveSession(ctx, a, s.ID); {
-			case err == nil, baton.CodeOf(err) == baton.CodeSessionClosed, baton.CodeOf(err) == baton.CodeSessionExpired:
-			case ctx.Err() != nil:
-				return err
-			default:
-				c.left += s.FailedWork
-				c.con.logf("session %q: %v", s.ID, err)
-			}
+		switch err := c.resolveSession(ctx, a, s.ID); {
+		case err == nil, baton.CodeOf(err) == baton.CodeSessionClosed, baton.CodeOf(err) == baton.CodeSessionExpired:
+		case ctx.Err() != nil:
+			return err
+		default:
+			c.left += s.FailedWork
+			c.con.logf("session %q: %v", s.ID, err)
 		}
-		filter.After = page[len(page)-1].ID
 	}
+	return nil
 }
 
 func (c *failureCommand) resolveSession(ctx context.Context, a *admin.Client, id string) error {
