@@ -47,8 +47,8 @@ func newImportCmd(con *console) *cobra.Command {
 			"The whole input is checked first, and kept in TMPDIR, encrypted. Each session appears at once or\n" +
 			"not at all. Sessions that exist are skipped, so you can repeat an interrupted import.\n" +
 			"Tasks, and alarms without a time, arrive as failed work. Overdue alarms run at once.\n" + notCarried,
-		Example: "  baton import all.jsonl > secrets.txt\n" +
-			"  baton import carts.jsonl --ttl never --shared=false --state-version 0 > secrets.txt",
+		Example: "  baton import all.jsonl >> secrets.txt\n" +
+			"  baton import carts.jsonl --ttl never --shared=false --state-version 0 >> secrets.txt",
 		Args: cobra.ExactArgs(1),
 	}
 	c.cluster.addFlags(cmd)
