@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
@@ -62,8 +64,7 @@ type Config struct {
 	// ReplaceAfter is how long a voter must be dead before another server gets its
 	// vote. 0: ReplaceAfterDefault; negative: never.
 	ReplaceAfter time.Duration
-	// Profile selects a set of timeouts and intervals that suits the network. The non-zero fields of Timings override
-	// single values.
+	// Profile selects a set of timeouts and intervals that suits the network. Timings, if set, replaces that set.
 	Profile Profile
 	Timings Timings
 
@@ -144,15 +145,11 @@ func (c Config) withDefaults() (Config, error) {
 	need(c.RaftDial != nil, "RaftDial is missing")
 	t, err := c.Profile.Timings()
 	need(err == nil, wire.CodeOf(err).Label()+" profile: use local, lan or wan")
-	c.Timings = c.Timings.WithDefaults(t)
+	c.Timings = cmp.Or(c.Timings, t)
 	need(c.Timings.Lease <= c.Timings.Heartbeat, "Timings.Lease must be at most Heartbeat")
 	need(c.Timings.Election >= c.Timings.Heartbeat, "Timings.Election must be at least Heartbeat")
 	if len(faults) > 0 {
-		msg := "the cluster's configuration is wrong"
-		for _, f := range faults {
-			msg += "; " + f
-		}
-		return c, wire.Errorf(wire.Code_BAD_REQUEST, "%s", msg)
+		return c, wire.Errorf(wire.Code_BAD_REQUEST, "the cluster's configuration is wrong; %s", strings.Join(faults, "; "))
 	}
 	if c.targetGiven = c.TargetVoters > 0; !c.targetGiven {
 		c.TargetVoters = max(VotersMin, c.Expect)

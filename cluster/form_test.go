@@ -206,7 +206,7 @@ func TestConfigReportsAllFaults(t *testing.T) {
 		t.Error(err)
 	}
 	for _, p := range []Profile{"", ProfileLocal, ProfileLAN, ProfileWAN} {
-		if d, err := p.Timings(); err != nil || d.Lease > d.Heartbeat || d.Election < d.Heartbeat || (Timings{}).WithDefaults(d) != d {
+		if d, err := p.Timings(); err != nil || d.Lease > d.Heartbeat || d.Election < d.Heartbeat {
 			t.Errorf("%q: %+v %v", p, d, err)
 		}
 	}

@@ -168,6 +168,9 @@ func (n *testNode) open(expect int, join ...string) error {
 		Profile: ProfileLocal, Mgmt: n.mgmt, Peers: n.peers, Services: services, RaftDial: dialRaft(id),
 		Log: testLog(), OnFatal: func(err error) { n.fatal <- err },
 	}
+	if cfg.Timings, err = cfg.Profile.Timings(); err != nil {
+		n.t.Fatal(err)
+	}
 	cfg.Timings.Pilot, cfg.Timings.VoterPace = 10*time.Millisecond, 20*time.Millisecond
 	if n.edit != nil {
 		n.edit(&cfg)

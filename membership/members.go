@@ -64,9 +64,8 @@ func New(cfg Config) (*Members, error) {
 		_ = m.transport.Shutdown()
 		return nil, wire.Errorf(wire.Code_INTERNAL, "gossip cannot start: %v", err)
 	}
-	m.wg.Add(2)
-	go m.reportChanges()
-	go m.rejoinLoop()
+	m.wg.Go(m.reportChanges)
+	m.wg.Go(m.rejoinLoop)
 	return m, nil
 }
 
@@ -204,7 +203,6 @@ func (m *Members) notifyChange() {
 
 // reportChanges calls OnChange after each change, until Close.
 func (m *Members) reportChanges() {
-	defer m.wg.Done()
 	for {
 		select {
 		case <-m.ctx.Done():
@@ -228,8 +226,7 @@ func (m *Members) Leave(ctx context.Context) error {
 	if m.left == nil {
 		m.left = make(chan struct{})
 		m.leaving = true
-		m.wg.Add(1) // add before closed can be set, so that Close waits for this goroutine
-		go m.leave()
+		m.wg.Go(m.leave) // before closed can be set, so that Close waits for this goroutine
 	}
 	left := m.left
 	m.mu.Unlock()
@@ -244,7 +241,6 @@ func (m *Members) Leave(ctx context.Context) error {
 }
 
 func (m *Members) leave() {
-	defer m.wg.Done()
 	_ = m.ml.UpdateNode(announceTimeout) // Leave broadcasts too, so an error is harmless
 	err := m.ml.Leave(leaveTimeout)
 	if err != nil {

@@ -52,7 +52,6 @@ func (m *Members) RefreshKeys() {
 // rejoinLoop periodically redials missing peers, and applies changes of this
 // node's gossip key and cluster id.
 func (m *Members) rejoinLoop() {
-	defer m.wg.Done()
 	tick := make(chan struct{}, 1)
 	for {
 		timer := m.cfg.Clock.AfterFunc(m.cfg.Profile.RejoinEvery, func() { tick <- struct{}{} })

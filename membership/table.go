@@ -70,13 +70,6 @@ type table struct {
 	members map[string]*entry
 }
 
-var (
-	_ memberlist.EventDelegate = (*table)(nil)
-	_ memberlist.AliveDelegate = (*table)(nil)
-	_ memberlist.PingDelegate  = (*table)(nil)
-	_ memberlist.Delegate      = (*table)(nil)
-)
-
 // list returns copies of the members, sorted by id.
 func (t *table) list() []Member {
 	t.mu.Lock()

@@ -100,6 +100,13 @@ func OpenRecord(dir string) (*Record, error) {
 	return r, nil
 }
 
+// data returns a copy of the record.
+func (r *Record) data() RecordData {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.d
+}
+
 // updateAndSync lets fn change a copy of the record's data, writes and syncs the copy, and only then makes it current.
 // After an error the data in memory is unchanged. The caller holds r.mu.
 func (r *Record) updateAndSync(fn func(*RecordData)) error {
@@ -121,11 +128,7 @@ func (r *Record) ClusterID() []byte {
 
 // LogID returns the id that distinguishes the log of this node's cell from the cluster's other logs. It is
 // final once ClusterID has returned an id. The first cell's is empty, unless that cell was recovered.
-func (r *Record) LogID() []byte {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.LogID
-}
+func (r *Record) LogID() []byte { return r.data().LogID }
 
 // GroupID returns the id of the node's Raft group: the bytes of ClusterID followed by those of LogID. It returns nil
 // until the node belongs to a cluster.
@@ -139,11 +142,7 @@ func (r *Record) GroupID() []byte {
 }
 
 // Cell returns the name of the node's cell, or "" for the first cell.
-func (r *Record) Cell() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.Cell
-}
+func (r *Record) Cell() string { return r.data().Cell }
 
 // SetCell records the name of the node's cell; "" keeps the recorded name. Call it before cluster.Open. It fails with
 // BAD_REQUEST if the node has begun to form or join another cell.
@@ -172,11 +171,7 @@ func (r *Record) SetCell(name string) error {
 }
 
 // IsCellRemoved reports whether the node's cell has been removed from the cluster.
-func (r *Record) IsCellRemoved() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.CellRemoved
-}
+func (r *Record) IsCellRemoved() bool { return r.data().CellRemoved }
 
 // SetCellRemoved records that the node's cell has been removed.
 func (r *Record) SetCellRemoved() error {
@@ -187,11 +182,7 @@ func (r *Record) SetCellRemoved() error {
 
 // HasFinalID reports whether SetCluster has recorded the cluster's id, which never changes afterwards. A node records
 // the id once the id is committed, or once the leader has sent it.
-func (r *Record) HasFinalID() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.id != nil
-}
+func (r *Record) HasFinalID() bool { return r.ClusterID() != nil }
 
 // SetCluster records the id of the cluster, and the id of the Raft log of the node's cell. If different ids are already
 // recorded, it fails with WRONG_CLUSTER, because two logs must never share a data directory.
@@ -223,11 +214,7 @@ func (r *Record) SetCluster(id, logID []byte) error {
 }
 
 // IsMember reports whether the node has ever been in a Raft configuration.
-func (r *Record) IsMember() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.Member
-}
+func (r *Record) IsMember() bool { return r.data().Member }
 
 // SetMember records that the node is in a Raft configuration.
 func (r *Record) SetMember() error {
@@ -240,11 +227,7 @@ func (r *Record) SetMember() error {
 }
 
 // VoterCount returns the highest number of voters that RaiseVoters has recorded for the cluster, or 0.
-func (r *Record) VoterCount() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.Voters
-}
+func (r *Record) VoterCount() int { return r.data().Voters }
 
 // RaiseVoters records that the cluster has had n voters, if that is more than before.
 func (r *Record) RaiseVoters(n int) error {
@@ -257,11 +240,7 @@ func (r *Record) RaiseVoters(n int) error {
 }
 
 // Peers returns the management addresses of the other servers.
-func (r *Record) Peers() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.Peers
-}
+func (r *Record) Peers() []string { return r.data().Peers }
 
 // SetPeers records the management addresses of the other servers.
 func (r *Record) SetPeers(addrs []string) error {
@@ -275,11 +254,7 @@ func (r *Record) SetPeers(addrs []string) error {
 
 // Level returns the highest feature level (the version of the replicated formats) that this node's log and snapshots
 // may contain.
-func (r *Record) Level() uint32 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.Level
-}
+func (r *Record) Level() uint32 { return r.data().Level }
 
 // RaiseLevel records that this node's log and snapshots may contain data of the given feature level, so that older
 // builds refuse the directory. It does nothing if the recorded level is at least as high.
@@ -293,11 +268,7 @@ func (r *Record) RaiseLevel(level uint32) error {
 }
 
 // HasLeft reports whether the node has left its cluster permanently.
-func (r *Record) HasLeft() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.Left
-}
+func (r *Record) HasLeft() bool { return r.data().Left }
 
 // SetLeft records that the node has left its cluster permanently.
 func (r *Record) SetLeft() error {
@@ -346,11 +317,7 @@ func (r *Record) ReleaseBootstrapVote(node string) error {
 
 // Recovering returns the value that SetRecovering has recorded for an unfinished offline recovery of this directory, or
 // "" if there is no such recovery.
-func (r *Record) Recovering() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.d.Recovering
-}
+func (r *Record) Recovering() string { return r.data().Recovering }
 
 // SetRecovering records that an offline recovery has begun to convert this directory. The argument is the new Raft
 // group's id in hexadecimal, or a placeholder until that id is chosen. No node starts on the directory until

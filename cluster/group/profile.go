@@ -18,8 +18,7 @@ const (
 	ProfileWAN Profile = "wan"
 )
 
-// Timings are the timeouts and intervals of a Profile. A zero field in
-// Config.Timings takes the profile's value.
+// Timings are the timeouts and intervals of a Profile.
 type Timings struct {
 	// Heartbeat is how long a follower waits for its leader before it starts an
 	// election, and Election how long a candidate waits for votes. Raft
@@ -115,23 +114,4 @@ func (p Profile) Timings() (Timings, error) {
 		}, nil
 	}
 	return Timings{}, wire.Errorf(wire.Code_BAD_REQUEST, "unknown profile %q: use local, lan or wan", string(p))
-}
-
-// WithDefaults returns t with its zero fields taken from d.
-func (t Timings) WithDefaults(d Timings) Timings {
-	for _, f := range []struct{ v, d *time.Duration }{
-		{&t.Heartbeat, &d.Heartbeat}, {&t.Election, &d.Election}, {&t.Lease, &d.Lease},
-		{&t.Commit, &d.Commit}, {&t.RPC, &d.RPC}, {&t.Call, &d.Call},
-		{&t.Find, &d.Find}, {&t.Forward, &d.Forward}, {&t.Stall, &d.Stall},
-		{&t.IsolateAfter, &d.IsolateAfter}, {&t.Probe, &d.Probe}, {&t.Pilot, &d.Pilot}, {&t.VoterPace, &d.VoterPace},
-		{&t.Compact, &d.Compact},
-	} {
-		if *f.v <= 0 {
-			*f.v = *f.d
-		}
-	}
-	if t.Batches <= 0 {
-		t.Batches = d.Batches
-	}
-	return t
 }

@@ -264,14 +264,7 @@ func (v *Voters) WithChangeLock(fn func() error) error {
 }
 
 // Count returns how many servers vote.
-func (v *Voters) Count() (n int) {
-	for _, s := range v.g.Servers() {
-		if s.Voter {
-			n++
-		}
-	}
-	return n
-}
+func (v *Voters) Count() int { return len(v.g.latestVoters()) }
 
 // checkDemotion returns an error if the voter with the given id must not lose its vote: BAD_REQUEST if the voter is
 // this leader, and QUORUM_AT_RISK if no majority of the remaining voters responds.
@@ -291,10 +284,8 @@ func (v *Voters) serverIsLeaderError(id string) error {
 // later entry could commit, because Raft uses the new voters as soon as they are in the log.
 func (v *Voters) checkQuorum(ctx context.Context, change func(voters map[string]bool)) error {
 	voters := map[string]bool{}
-	for _, s := range v.g.Servers() {
-		if s.Voter {
-			voters[s.ID] = true
-		}
+	for _, id := range v.g.latestVoters() {
+		voters[id] = true
 	}
 	change(voters)
 	quorum := len(voters)/2 + 1

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -78,7 +79,7 @@ type Stats struct {
 func (g *Group) Stats() Stats {
 	writes, batches := g.guard.SyncTimes(), g.prop.batchSizes.Load()
 	s := Stats{
-		State:      stateName(g.raft.State()),
+		State:      strings.ToLower(g.raft.State().String()),
 		Term:       g.raft.CurrentTerm(),
 		Applied:    g.raft.AppliedIndex(),
 		Commit:     g.raft.CommitIndex(),
@@ -116,18 +117,6 @@ func (g *Group) followerLags() map[string]uint64 {
 		}
 	}
 	return lags
-}
-
-func stateName(s raft.RaftState) string {
-	switch s {
-	case raft.Leader:
-		return "leader"
-	case raft.Follower:
-		return "follower"
-	case raft.Candidate:
-		return "candidate"
-	}
-	return "shutdown"
 }
 
 // LastIndex is the index of the newest entry in this node's log.
