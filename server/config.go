@@ -301,7 +301,7 @@ func (c *Config) setDefaults() {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	c.tail = &monitor.LogTail{}
-	c.Log = slog.New(monitor.NewTailHandler(steady.Handler(c.Log.Handler()), c.tail)).With("node", c.Name)
+	c.Log = slog.New(slog.NewMultiHandler(slog.NewTextHandler(c.tail, nil), steady.Handler(c.Log.Handler()))).With("node", c.Name)
 	if c.Audit == nil {
 		c.Audit = c.Log
 	} else {

@@ -3,7 +3,6 @@ package monitor
 import (
 	"bytes"
 	"context"
-	"log/slog"
 	"net/http"
 	"runtime/pprof"
 	"sync"
@@ -40,37 +39,6 @@ func (t *LogTail) text() []byte {
 		out = append(out, t.lines[(t.next+i)%logTailLines]...)
 	}
 	return out
-}
-
-// tailHandler passes each record to the configured handler, next, and to text, which writes to
-// a LogTail.
-type tailHandler struct{ next, text slog.Handler }
-
-// NewTailHandler returns a handler that logs to next, and also stores the records in tail.
-func NewTailHandler(next slog.Handler, tail *LogTail) slog.Handler {
-	return tailHandler{next, slog.NewTextHandler(tail, nil)}
-}
-
-func (h tailHandler) Enabled(ctx context.Context, l slog.Level) bool {
-	return h.text.Enabled(ctx, l) || h.next.Enabled(ctx, l)
-}
-
-func (h tailHandler) Handle(ctx context.Context, r slog.Record) error {
-	if h.text.Enabled(ctx, r.Level) {
-		_ = h.text.Handle(ctx, r.Clone())
-	}
-	if !h.next.Enabled(ctx, r.Level) {
-		return nil
-	}
-	return h.next.Handle(ctx, r)
-}
-
-func (h tailHandler) WithAttrs(a []slog.Attr) slog.Handler {
-	return tailHandler{h.next.WithAttrs(a), h.text.WithAttrs(a)}
-}
-
-func (h tailHandler) WithGroup(name string) slog.Handler {
-	return tailHandler{h.next.WithGroup(name), h.text.WithGroup(name)}
 }
 
 // responseBuffer is an http.ResponseWriter that keeps the body in memory.

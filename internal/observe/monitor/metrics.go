@@ -16,8 +16,6 @@ import (
 // between.
 type collector struct{ m *Monitor }
 
-var _ prometheus.Collector = collector{}
-
 // allMetrics holds the results of newMetricDesc. A metric that Describe left out would fail the whole scrape.
 var allMetrics []*prometheus.Desc
 

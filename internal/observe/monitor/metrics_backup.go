@@ -31,13 +31,7 @@ func (src *Sources) collectBackups(to sink) {
 	to.gauge(metricBackupAge, float64(b.UnarchivedUS)/1e6)
 	to.counter(metricBackupGaps, b.Gaps)
 	to.gauge(metricBackupUnreachable, float64(len(b.Unreachable)))
-	var paused float64
-	src.View(func(st *store.Reader) {
-		if st.BackupPolicy().GetPause() != nil {
-			paused = 1
-		}
-	})
-	to.gauge(metricBackupPaused, paused)
+	src.View(func(st *store.Reader) { to.gauge(metricBackupPaused, asFloat(st.BackupPolicy().GetPause() != nil)) })
 	to.counter(metricBackupFailures, b.Failures)
 	to.gauge(metricBackupLast, float64(max(b.Last.Unix(), 0)))
 }

@@ -12,9 +12,8 @@ type RedisSource interface {
 }
 
 var (
-	metricRedisConns = newMetricDesc("redis_connections", "Connections of clients of the Redis protocol now.")
-	metricRedisMany  = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
-	metricRedisWork  = newMetricDesc(
+	metricRedisMany = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
+	metricRedisWork = newMetricDesc(
 		"redis_overworked_total",
 		"Redis commands that were refused because they needed too much work at one time.",
 	)
@@ -33,7 +32,6 @@ func (src *Sources) collectRedis(to sink) {
 	if src.Redis == nil {
 		return
 	}
-	to.gauge(metricRedisConns, float64(src.Redis.ClientCount()))
 	to.counter(metricRedisMany, src.Redis.ClientsRefused())
 	to.counter(metricRedisWork, src.Redis.CommandsRefusedForCost())
 	to.counter(metricRedisPaced, uint64(src.Redis.TotalPacingDelay().Seconds()))

@@ -118,47 +118,30 @@ func (m *Monitor) Faults() []admin.Fault {
 	}
 	src := m.cfg.Sources()
 	var out []admin.Fault
+	add := func(code, message string) { out = append(out, admin.Fault{Code: code, Message: message}) }
 	for _, f := range src.Group.Faults() {
 		out = append(out, admin.Fault(f))
 	}
 	if _, ok := src.LeaseLeft(src.Worker.Incarnation()); !ok {
-		out = append(
-			out,
-			admin.Fault{
-				Code:    "no_lease",
-				Message: "the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it",
-			},
+		add(
+			"no_lease",
+			"the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it",
 		)
 	}
 	src.View(func(st *store.Reader) {
 		if st.Cells().Recovering() {
-			out = append(
-				out,
-				admin.Fault{
-					Code:    "recovering",
-					Message: "the node's cell serves nothing until it has reconciled with all other cells: `baton cells` on this node shows what it waits for",
-				},
+			add(
+				"recovering",
+				"the node's cell serves nothing until it has reconciled with all other cells: `baton cells` on this node shows what it waits for",
 			)
 		}
 	})
 	if src.Worker.Stalled() {
-		out = append(
-			out,
-			admin.Fault{
-				Code:    "stalled",
-				Message: "the worker's proposals get no results: clients that wait for a response are sent to other nodes",
-			},
-		)
+		add("stalled", "the worker's proposals get no results: clients that wait for a response are sent to other nodes")
 	}
 	src.View(func(s *store.Reader) {
 		if all := s.Cells(); all.List().HasRemoved(all.ID()) {
-			out = append(
-				out,
-				admin.Fault{
-					Code:    "cell_removed",
-					Message: "this node's cell has been removed from the cluster: stop the node, and delete its data directory",
-				},
-			)
+			add("cell_removed", "this node's cell has been removed from the cluster: stop the node, and delete its data directory")
 		}
 	})
 	return append(out, m.certFault()...)
