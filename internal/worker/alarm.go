@@ -80,12 +80,12 @@ func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 	waiting := s.w.taskQueue.listWaitingUsers(s.id)
 	for _, t := range s.act.timers {
 		switch in := time.Duration(int64(t.GetDueUs()-at)) * time.Microsecond; {
-		case waiting.haveTask(t):
+		case waiting.haveTask(s.act, t):
 		case !hasHandler(t), s.act.closing && !t.GetId().IsStream(), !s.w.canRunAlarm(t) && !s.w.lacksHandler(t):
 		case in > 0 && !s.w.hasLostRunner(t):
 			next = min(in, cmp.Or(next, in))
 		case s.awaitsHandler(t):
-		case len(s.retries) > 0 && !t.GetId().IsTask() && !s.isReady(userAlarmsLane(t.Caller())):
+		case len(s.retries) > 0 && !t.GetId().IsTask() && !t.GetId().IsStream() && !s.isReady(userAlarmsLane(t.Caller())):
 		case (due == nil || t.GetDueUs() < due.GetDueUs()) && s.isReady(laneOfTimer(t)):
 			due = t
 		}
@@ -102,7 +102,7 @@ func (s *session) nextTimerUS() uint64 {
 		if s.w.hasLostRunner(t) {
 			return 0
 		}
-		if !waiting.haveTask(t) {
+		if !waiting.haveTask(s.act, t) {
 			next = min(next, t.GetDueUs())
 		}
 	}

@@ -14,6 +14,8 @@ const (
 	AlarmAttempts = 6
 	// alarmBackoff is the delay after an alarm's first failure.
 	alarmBackoff = time.Second
+	// guestPauseMax bounds how long a user's rate delays her alarm in another's session, where others may depend on it.
+	guestPauseMax = 5 * time.Second
 	// failureBytesMax bounds the error text that is stored for a failed alarm or message. The text thus fits into the
 	// part of a timer's state that no quota counts (state.TimerStateFreeBytes).
 	failureBytesMax = 256
@@ -77,6 +79,9 @@ func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 	isFirstRun := !id.IsTask() && !id.IsStream() && run.state.GetFailures() == 0
 	if charge := b.s.w.cfg.ChargeAlarm; charge != nil && isFirstRun && !r.causedBy.IsZero() {
 		run.pause = charge(r.causedBy, handler.EffectBytes(w))
+		if r.causedBy != wire.UserKey(b.act.opener) {
+			run.pause = min(run.pause, guestPauseMax)
+		}
 	}
 	// The next run comes first, so that the handler can cancel or replace it.
 	if next := run.scheduleNext(b.s, r, w.GetReply()); next != nil {

@@ -259,8 +259,8 @@ func (q *taskQueue) listWaitingUsers(session string) (users waitingUsers) {
 }
 
 // haveTask reports whether a timer is an unfinished task of one of the users.
-func (users waitingUsers) haveTask(t *wire.Timer) bool {
-	return len(users) > 0 && t.GetId().IsTask() && t.GetState().GetResult() == nil && slices.Contains(users, t.Caller())
+func (users waitingUsers) haveTask(a *activation, t *wire.Timer) bool {
+	return len(users) > 0 && t.GetId().IsTask() && t.GetState().GetResult() == nil && slices.Contains(users, a.userOfTask(t))
 }
 
 // noteOtherWork records when a session that is being deactivated next has work besides its waiting tasks.
