@@ -102,7 +102,10 @@ func (st *Status) Advice() (out []string) {
 
 // votesAlone reports whether n is the only voter of a cell that has further nodes.
 func (st *Status) votesAlone(n NodeStatus) bool {
-	others := slices.DeleteFunc(slices.Clone(st.Nodes), func(o NodeStatus) bool { return o.ID == n.ID || o.Cell != n.Cell })
+	others := slices.DeleteFunc(
+		slices.Clone(st.Nodes),
+		func(o NodeStatus) bool { return o.ID == n.ID || o.Cell != n.Cell || o.State == "fenced" && !o.Voter },
+	)
 	return n.Voter && len(others) > 0 && !slices.ContainsFunc(others, func(o NodeStatus) bool { return o.Voter })
 }
 
