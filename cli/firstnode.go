@@ -23,8 +23,8 @@ const defaultVoters = 3
 // checkFounding calls recovery.CheckFounding.
 func (s *startFlags) checkFounding(ctx context.Context, con *console) error {
 	node := recovery.FoundingConfig{Data: s.data, PKI: s.pki, MgmtAddr: s.mgmtAddr, Join: s.join}
-	if backups, _ := s.backup.config(); backups != nil { // the flags were validated
-		node.Backups = backups.To
+	if s.backups != nil {
+		node.Backups = s.backups.To
 	}
 	return recovery.CheckFounding(ctx, node, func(d time.Duration) {
 		con.logf("the data directory is empty: listening for %v, in case this machine belongs to a cluster already", d)

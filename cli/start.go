@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/lab/cliext"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
@@ -42,7 +43,8 @@ type startFlags struct {
 	web                                         bool
 	webCert, webKey, webPage, webURL            string
 	trace                                       traceFlags
-	backup                                      backupFlags
+	backups                                     *server.Backups
+	backupKeys                                  backup.PublicKeys
 	redis                                       redisFlags
 	devNames                                    bool
 	firstValues                                 []string          // of --set
@@ -229,9 +231,6 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 	if err := s.trace.validate(); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := s.backup.config(); err != nil {
-		errs = append(errs, err)
-	}
 	if s.webPage != "" && !isDir(s.webPage) {
 		errs = append(errs, fmt.Errorf("--web-page: %s is not a directory", s.webPage))
 	}
@@ -402,6 +401,9 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 		TaskGrace:     s.taskGrace,
 		DiskBudget:    s.diskBudget,
 		MemoryLimit:   s.memory,
+		Backups:       s.backups,
+		BackupKeys:    s.backupKeys,
+		OpenBucket:    s3.Open,
 		TuneGC:        true,
 		Web:           s.webConfig(p.page),
 		NonVoter:      !slices.Contains(s.roles, "server"),
@@ -413,13 +415,6 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 		config.Expect, config.ExpectedNodes = 1, defaultVoters
 	}
 	if config.Audit, err = newAuditLog(&p.console, s.auditLog, log); err != nil {
-		return config, err
-	}
-	config.OpenBucket = s3.Open
-	if config.BackupKeys, err = s.backup.keys(); err != nil {
-		return config, err
-	}
-	if config.Backups, err = s.backup.config(); err != nil {
 		return config, err
 	}
 	if err := s.redis.configure(&p.console, &config); err != nil {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -9,18 +10,11 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
-
-// backupFlags are the first values of the backup policy, from "start --set".
-type backupFlags struct {
-	to, endpoint string
-	interval     time.Duration
-	retain       time.Duration
-	encryptTo    []string
-}
 
 func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
 	f.StringVar(
@@ -31,32 +25,31 @@ func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
 	)
 }
 
-// keys returns the value of server.Config.BackupKeys.
-func (b *backupFlags) keys() (backup.PublicKeys, error) {
-	keys, err := backup.ParsePublicKeys(b.encryptTo...)
-	if err != nil {
-		return nil, fmt.Errorf("backup-encrypt-to: %w", err)
+// setFirstBackups converts the first values of the backup policy, which parseSettings has checked one by one.
+func (s *startFlags) setFirstBackups(c admin.BackupPolicyChange) (err error) {
+	if c.EncryptTo != nil {
+		s.backupKeys, _ = backup.ParsePublicKeys(*c.EncryptTo...)
 	}
-	return keys, nil
-}
-
-// config returns the value of server.Config.Backups, which is nil without a target.
-func (b *backupFlags) config() (*server.Backups, error) {
-	switch _, err := b.keys(); {
-	case err != nil:
-		return nil, err
-	case b.to == "":
-		return nil, nil
+	if c.Target == nil || *c.Target == "" {
+		if c.Endpoint != nil || c.IntervalUS != nil || c.RetainUS != nil {
+			return errors.New("backup-endpoint, backup-interval and backup-retain need backup-to")
+		}
+		return nil
 	}
-	target, err := newBackupTarget(b.to, b.endpoint)
-	if err != nil {
-		return nil, fmt.Errorf("backup-to: %w", err)
+	s.backups = &server.Backups{}
+	if s.backups.To, err = newBackupTarget(*c.Target, *cmp.Or(c.Endpoint, new(""))); err != nil {
+		return fmt.Errorf("backup-to: %w", err)
 	}
-	backups := &server.Backups{To: target, Interval: b.interval, Retain: b.retain}
-	if err := backups.Check(); err != nil {
-		return nil, fmt.Errorf("backup-interval or backup-retain: %w", err)
+	if c.IntervalUS != nil {
+		s.backups.Interval = time.Duration(*c.IntervalUS) * time.Microsecond
 	}
-	return backups, nil
+	if c.RetainUS != nil {
+		s.backups.Retain = cmp.Or(time.Duration(*c.RetainUS)*time.Microsecond, retainForever)
+	}
+	if err := s.backups.Check(); err != nil {
+		return fmt.Errorf("backup-interval or backup-retain: %w", err)
+	}
+	return nil
 }
 
 // newBackupTarget returns the target for a directory or an s3:// URL.

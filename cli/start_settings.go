@@ -63,33 +63,11 @@ func (s *startFlags) applyFirstValues() error {
 	s.redisBudget = c.limits.RedisBudget
 	s.diskBudget = c.limits.DiskBudget
 	s.lease = time.Duration(c.limits.LeaseUS) * time.Microsecond
-	return s.backup.applyFirstValues(c.backup)
+	return s.setFirstBackups(c.backup)
 }
 
 // mayFoundCluster reports whether this start may begin a new cluster.
 func (s *startFlags) mayFoundCluster() bool {
 	record, _, _ := datadir.ReadRecord(s.data)
 	return record.ClusterID == "" && (s.init || s.expect > 0) && cmp.Or(s.cell, "first") == "first"
-}
-
-func (b *backupFlags) applyFirstValues(c admin.BackupPolicyChange) error {
-	if c.Target != nil {
-		b.to = *c.Target
-	}
-	if c.Endpoint != nil {
-		b.endpoint = *c.Endpoint
-	}
-	if c.EncryptTo != nil {
-		b.encryptTo = *c.EncryptTo
-	}
-	if c.IntervalUS != nil {
-		b.interval = time.Duration(*c.IntervalUS) * time.Microsecond
-	}
-	if c.RetainUS != nil {
-		b.retain = cmp.Or(time.Duration(*c.RetainUS)*time.Microsecond, retainForever)
-	}
-	if b.to == "" && (c.Endpoint != nil || c.IntervalUS != nil || c.RetainUS != nil) {
-		return errors.New("backup-endpoint, backup-interval and backup-retain need backup-to")
-	}
-	return nil
 }

@@ -186,21 +186,11 @@ func defaultTo[T int | time.Duration](name string, v *T, def T) error {
 // may check the timeout before it has read the keepalives that wait in the socket,
 // but it sends an overdue keepalive first, which restarts the timeout.
 func quicServerConfig(c ServerConfig) *quic.Config {
-	return &quic.Config{
-		InitialPacketSize:              packetBytes,
-		DisablePathMTUDiscovery:        true,
-		MaxIdleTimeout:                 stormIdles * c.IdleTimeout,
-		KeepAlivePeriod:                stormIdles * c.IdleTimeout / 2,
-		HandshakeIdleTimeout:           stormHandshakeIdles * c.IdleTimeout,
-		InitialStreamReceiveWindow:     streamWindowBytesInitial,
-		MaxStreamReceiveWindow:         streamWindowBytesMax,
-		InitialConnectionReceiveWindow: connWindowBytesInitial,
-		MaxConnectionReceiveWindow:     connWindowBytesMax,
-		MaxIncomingStreams:             int64(c.StreamsPerConnMax),
-		Allow0RTT:                      true,
-		MaxIncomingUniStreams:          -1,
-		Tracer:                         traceUnreadFrames,
-	}
+	q := QUICStormConfig(QUICClientConfig(c.IdleTimeout))
+	q.MaxIncomingStreams = int64(c.StreamsPerConnMax)
+	q.Allow0RTT = true
+	q.Tracer = traceUnreadFrames
+	return q
 }
 
 // packetBytes is the maximum packet size: the smallest that QUIC allows, which

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/server/auth"
 )
 
@@ -30,27 +29,4 @@ func (n *Node) authorize(ctx context.Context, r AuthRequest) (handlers.Identity,
 		return handlers.Identity{}, nil
 	}
 	return n.rules.Authorize(ctx, r)
-}
-
-// adaptAuthorize converts Config.Authorize to the types of package access.
-func adaptAuthorize(
-	authorize func(context.Context, AuthRequest) (handlers.Identity, error),
-) func(context.Context, access.AuthRequest) (access.Identity, error) {
-	return func(ctx context.Context, r access.AuthRequest) (access.Identity, error) {
-		id, err := authorize(ctx, AuthRequest{
-			Credentials: r.Credentials,
-			Remote:      r.Remote,
-			Transport:   r.Transport,
-			Session:     r.Session,
-			Resume:      r.Resume,
-			Login:       r.Login,
-			Permission:  r.Permission,
-			Previous:    (*handlers.Identity)(r.Previous),
-			TTL:         r.TTL,
-			Shared:      r.Shared,
-			GeneratedID: r.GeneratedID,
-			Now:         r.Now,
-		})
-		return access.Identity(id), err
-	}
 }

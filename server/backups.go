@@ -119,19 +119,11 @@ func (n *Node) startBackups(ctx context.Context) error {
 	n.cluster.WhileLeader(n.archiver.Lead)
 	n.spawn(func() { n.archiver.Probe(n.ctx) })
 
-	offer := policyOffer{
-		flags: n.cfg.Backups.policy(), view: n.cluster.FSM().View, identity: n.identity,
-		propose: func(ctx context.Context, cmd *wire.Command) ([]*wire.Result, error) {
-			return n.cells.Propose(ctx, wire.FirstCell, cmd)
-		},
-	}
-	offer.flags.Keys, _ = n.cfg.BackupKeys.Texts()
-	offer.flags.By = "start of " + n.cfg.Name
-	if offer.try(ctx) {
+	if n.offerBackupPolicy(ctx) {
 		return nil
 	}
 	n.spawn(func() {
-		for env.Sleep(n.ctx, n.cfg.Clock, offerRetry) == nil && !offer.try(n.ctx) {
+		for env.Sleep(n.ctx, n.cfg.Clock, time.Second) == nil && !n.offerBackupPolicy(n.ctx) {
 		}
 	})
 	return nil

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/baton-cluster/baton/store"
@@ -61,7 +62,7 @@ func (q *eventQueue) close() {
 // director. It reloads the key ring first, because the worker may need new keys
 // for these events.
 func (n *Node) handleEvents(events []store.Event) {
-	if keysChanged(events) {
+	if slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventKeys || e.Kind == store.EventRestored }) {
 		if err := n.keys.Reload(); err != nil {
 			n.fail(err)
 		}
@@ -69,15 +70,4 @@ func (n *Node) handleEvents(events []store.Event) {
 	n.worker.Observe(events)
 	n.director.RequestScan()
 	n.cellLeader.Observe(events)
-}
-
-// keysChanged reports whether the key ring must be reloaded after events.
-func keysChanged(events []store.Event) bool {
-	for _, e := range events {
-		switch e.Kind {
-		case store.EventKeys, store.EventRestored:
-			return true
-		}
-	}
-	return false
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // A node's configuration gives the cluster's settings their first values, and never replaces a value. The budgets, the
-// lease and the access rules get theirs in the cluster's first entry. For backups see policyOffer.
+// lease and the access rules get theirs in the cluster's first entry.
 
 // foundingCommands implements cluster.Config.Birth.
 func (n *Node) foundingCommands(clusterID []byte) ([]*wire.Command, error) {
@@ -54,6 +54,24 @@ func (n *Node) offerSettings(ctx context.Context) error {
 		n.cfg.Log.Warn("the cluster may lack this node's first values for its settings: see `baton settings`", "err", err)
 	}
 	return ctx.Err()
+}
+
+// offerBackupPolicy proposes the configured backups, and reports whether the cluster has all that it accepts of them.
+// That may take several calls, while the first cell is down or recovering.
+func (n *Node) offerBackupPolicy(ctx context.Context) bool {
+	own := n.cfg.Backups.policy()
+	own.Keys, _ = n.cfg.BackupKeys.Texts()
+	own.By = "start of " + n.cfg.Name
+	var policy *wire.BackupPolicy
+	n.cluster.FSM().View(func(st *store.Reader) { policy = st.BackupPolicy() })
+	if store.PolicyWithFlags(policy, own) == policy {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderTime)
+	defer cancel()
+	set := &wire.SetBackupPolicy{Policy: own, Maker: makerOf(n.identity)}
+	_, _ = n.cells.Propose(ctx, wire.FirstCell, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: set}})
+	return false // the next call sees the outcome in this node's own state
 }
 
 // makerOf returns a node as the maker of a setting. The id is empty if the node's certificate is not valid.

@@ -51,7 +51,7 @@ func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 
 // admitRequest authorizes the sender of an HTTP request by the rules of the other transports.
 func admitRequest(ctx context.Context, auth *access.Authorizer, c httpapi.Client) (ingress.Admission, error) {
-	r := access.AuthRequest{
+	r := AuthRequest{
 		Credentials: c.Credentials,
 		Remote:      c.Remote,
 		Transport:   "http",
@@ -60,9 +60,8 @@ func admitRequest(ctx context.Context, auth *access.Authorizer, c httpapi.Client
 		Login:       c.Login,
 		Permission:  baton.Permission(c.Permission),
 	}
-	r.IdentityTag = c.IdentityTag
 	if c.Open != nil {
 		r.TTL, r.Shared = c.Open.TTL, c.Open.Shared
 	}
-	return auth.CheckCredentials(ctx, r)
+	return auth.CheckCredentials(ctx, access.AuthRequest{Request: r, IdentityTag: c.IdentityTag})
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/node/rules"
 	"github.com/baton-cluster/baton/internal/node/trust"
@@ -59,26 +61,13 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 	if err := o.checkLimits(c); err != nil {
 		return admin.Limits{}, err
 	}
-	if err := o.setAccess(ctx, c); err != nil {
+	if err := o.commitLimits(ctx, c); err != nil {
 		return admin.Limits{}, err
 	}
-	const refused = "the cell has refused the change: see `baton status`"
-	if tuning := TuningRow(c.Tuning); c.RedisBudget != 0 || c.DiskBudget != 0 || c.EraseWithinUS != 0 || tuning != nil {
-		set := &wire.SetLimits{
-			RedisBudget: c.RedisBudget, DiskBudget: c.DiskBudget, EraseWithinUs: uint64(c.EraseWithinUS), Tuning: tuning, By: c.By,
-		}
-		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, refused); err != nil {
-			return admin.Limits{}, err
-		}
-	}
+	const refused = "the cell has refused the lease: see `baton status`"
 	if c.LeaseUS != 0 {
 		set := &wire.SetLease{LeaseUs: uint64(c.LeaseUS), By: c.By}
 		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLease{SetLease: set}}, refused); err != nil {
-			return admin.Limits{}, err
-		}
-	}
-	if c.SessionItems != 0 || c.Identity != nil || c.AddressBytes != nil || c.Keys != nil {
-		if err := o.setQuotas(ctx, c); err != nil {
 			return admin.Limits{}, err
 		}
 	}
@@ -86,21 +75,6 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 	out, err := o.getLimits(ctx, struct{}{})
 	out.Lagging = o.cfg.Cells.Labels(lagging)
 	return out, err
-}
-
-// setAccess checks and commits the access rules of a change, if it has any.
-func (o *Operator) setAccess(ctx context.Context, c admin.LimitsChange) error {
-	values, err := rules.Check(c.Access)
-	if err != nil || len(values) == 0 {
-		return err
-	}
-	caller := trust.CallerOf(ctx)
-	set := &wire.SetLimits{Access: wire.NewAccessRules(values, caller.ID), Maker: caller.Maker(), By: c.By}
-	err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "a lock-out has come first: retry")
-	if err == nil {
-		o.auditAccess(ctx, admin.MethodSetLimits.Path, values)
-	}
-	return err
 }
 
 // auditAccess records new access rules. The record of the request omits them, because an invalid value may be a secret.
@@ -148,8 +122,17 @@ func describeTuning(t *wire.Tuning) admin.Tuning {
 	}
 }
 
-func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
-	set := &wire.SetLimits{ItemBytesMax: c.SessionItems, By: c.By}
+// commitLimits commits all parts of a change but the lease, in one command.
+func (o *Operator) commitLimits(ctx context.Context, c admin.LimitsChange) error {
+	access, err := rules.Check(c.Access)
+	if err != nil {
+		return err
+	}
+	caller := trust.CallerOf(ctx)
+	set := &wire.SetLimits{
+		RedisBudget: c.RedisBudget, DiskBudget: c.DiskBudget, EraseWithinUs: uint64(c.EraseWithinUS), ItemBytesMax: c.SessionItems,
+		Tuning: TuningRow(c.Tuning), Access: wire.NewAccessRules(access, caller.ID),
+	}
 	if c.Identity != nil {
 		set.IdentityQuota = &wire.Quota{Sessions: c.Identity.Sessions, Bytes: c.Identity.Bytes}
 	}
@@ -159,11 +142,15 @@ func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
 	if c.Keys != nil {
 		set.KeyQuota = &wire.KeyQuota{Prefix: c.Keys.Prefix, Bytes: c.Keys.Limit}
 	}
-	err := o.proposeOne(
-		ctx,
-		&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}},
-		"the quotas were refused: at most 100 patterns of keys have one, of 1 KiB each",
-	)
+	if proto.Size(set) == 0 {
+		return nil
+	}
+	set.Maker, set.By = caller.Maker(), c.By
+	const refused = "nothing was changed: a lock-out came first, or the quotas of keys exceed 100 patterns of 1 KiB each"
+	err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, refused)
+	if err == nil && set.Access != nil {
+		o.auditAccess(ctx, admin.MethodSetLimits.Path, access)
+	}
 	for err == nil && o.isCountingQuotaUsage() { // each log entry advances the count
 		err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}, "")
 	}

@@ -15,11 +15,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/server/auth"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -31,32 +33,13 @@ const (
 	moveAuthorizeTime = 250 * time.Millisecond
 )
 
-// AuthRequest has the fields of server.AuthRequest, which documents them.
+// AuthRequest describes a client that presents credentials.
 type AuthRequest struct {
-	Credentials       []byte
-	Remote, Transport string
-	Session           string
-	Resume            bool
-	Login             bool
-	Permission        baton.Permission
-	Previous          *Identity
-	TTL               time.Duration
-	Shared            bool
-	GeneratedID       bool
-	Now               time.Time
+	auth.Request
 
 	// IdentityTag is the wire.IdentityTag that the client has got at its first admission, or empty. Config.Authorize does
 	// not see it.
 	IdentityTag string
-}
-
-// Identity has the fields of handlers.Identity, which documents them.
-type Identity struct {
-	Name       string
-	Permission baton.Permission
-	IssuedAt   time.Time
-	Expires    time.Time
-	Claims     json.RawMessage
 }
 
 // ValidIdentity reports whether a client may have this name.
@@ -64,8 +47,8 @@ func ValidIdentity(name string) bool {
 	return len(name) <= wire.IdentityBytesMax && utf8.ValidString(name)
 }
 
-func identityOf(g *wire.Grant) *Identity {
-	return &Identity{
+func identityOf(g *wire.Grant) *handlers.Identity {
+	return &handlers.Identity{
 		Name:       g.GetIdentity(),
 		Permission: baton.Permission(g.GetAllowed()),
 		IssuedAt:   timeOf(g.GetIssuedUs()),
@@ -95,7 +78,7 @@ func unixMicro(t time.Time) int64 {
 // AuthorizerConfig holds the dependencies of an Authorizer. All fields are required.
 type AuthorizerConfig struct {
 	// Authorize is the application's authorization.
-	Authorize func(context.Context, AuthRequest) (Identity, error)
+	Authorize func(context.Context, auth.Request) (handlers.Identity, error)
 	// RedeemOpenToken checks credentials that are an open token.
 	RedeemOpenToken func(token []byte, session string, resume bool) (ingress.Admission, error)
 	// ConfirmState fails if the node must not judge credentials by its own replicated state.
@@ -117,7 +100,7 @@ func NewAuthorizer(cfg AuthorizerConfig) *Authorizer { return &Authorizer{cfg} }
 func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who ingress.Admission, ok bool) {
 	var err error
 	a.cfg.View(func(s *store.Reader) { err = s.Cells().CheckServing() })
-	r := AuthRequest{Remote: st.Remote(), Transport: st.ALPN()}
+	r := AuthRequest{Request: auth.Request{Remote: st.Remote(), Transport: st.ALPN()}}
 	switch open, attach := first.GetOpen(), first.GetAttach(); {
 	case err != nil:
 	case st.Relayed(): // the node that the client is connected to has authorized it
@@ -281,7 +264,7 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 		}
 	}()
 	r.Now = a.cfg.Wall()
-	id, err := a.cfg.Authorize(ctx, r)
+	id, err := a.cfg.Authorize(ctx, r.Request)
 	typed, isTyped := errors.AsType[*wire.Error](err)
 	switch {
 	case isTyped && (typed.Code.Retryable() || typed.Code.RefusesCredentials() || typed.Code.EndsSession()):
