@@ -146,6 +146,20 @@ func TestWorkOfAGuestAtTheQuota(t *testing.T) {
 	h.refuse(wire.Code_QUOTA_EXCEEDED, run(task, 0, sized("more", 1000)))
 	h.ok(run(alarm, 0, sized("sold", 1000)))
 	h.wantBytes("eve", full)
+
+	letter := run(alarm, second, sized("sent", 1000))
+	letter.GetWrite().Sends = []*wire.Message{opening("inbox", "")}
+	h.ok(causedBy("eve", letter))
+	if h.s.HasSession("inbox") {
+		t.Error("Eve's alarm has opened a session at the cost of another")
+	}
+
+	h = newHarness(t) // with a lobby that no user has opened
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: userQuota}}))
+	h.openShared("s", "w1")
+	h.ok(run(alarm, second, sized("hers", 2*userQuota)))
+	h.ok(run(alarm, second, sized("excess", userQuota+1000)))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, second, sized("more", 1000)))
 }
 
 func TestMessagesCountForTheirUser(t *testing.T) {

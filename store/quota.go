@@ -59,7 +59,8 @@ type payer struct {
 	isOwn bool
 	// paysReplies is set if the guest also pays for the Write's reply and pushes.
 	paysReplies bool
-	// standsIn is set if the payer has taken the place of the Write's user, also for its messages.
+	// standsIn is set if the Write's messages count for the payer, because their user is full. Messages that are large or
+	// open a session never do.
 	standsIn bool
 }
 
@@ -84,12 +85,16 @@ func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 	lacksOpener := s.Identity == "" && !s.Sponsor.IsZero()
 	p.payer = payer{guest: user, limit: limit, isOwn: c.GetDelivery() == nil}
 	p.payer.paysReplies = lacksOpener || opener.Bytes+int64(max(0, p.replyBytes())) > hostingLimit.of(opener)
-	repeats := isAlarm && tx.Timer(s, timer).GetState().GetEveryUs() != 0
-	switch mustStandIn := repeats || !p.fitsQuota(tx, s, c, p.grown) && (isAlarm || isCleanup(tx, s, c)); {
-	case mustStandIn && lacksOpener:
-		p.payer = payer{guest: s.Sponsor, limit: backgroundLimit, paysReplies: true, standsIn: true}
-	case mustStandIn:
-		p.payer = payer{limit: callLimit, standsIn: true}
+	switch {
+	case p.fitsQuota(tx, s, c, p.grown):
+		if isAlarm && opener.Quota != nil && tx.Timer(s, timer).GetState().GetEveryUs() != 0 {
+			p.payer = payer{limit: callLimit}
+		}
+	case !isAlarm && !isCleanup(tx, s, c):
+	case lacksOpener:
+		p.payer = payer{guest: s.Sponsor, limit: backgroundLimit, paysReplies: true, standsIn: fitsClosingAllowance(tx, c)}
+	case opener.Quota != nil, int64(s.ImposedBytes) < callLimit.of(tx.Allowance(user)): // else nothing would bound the excess
+		p.payer = payer{limit: callLimit, standsIn: fitsClosingAllowance(tx, c)}
 	}
 }
 

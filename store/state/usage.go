@@ -87,7 +87,7 @@ func (s *Session) openerUsage() Usage {
 	return Usage{
 		Sessions:    one(s.Sponsor.IsZero()),
 		Bytes:       int64(max(0, s.Bytes()-s.unreadBytes-s.paidBytes)),
-		OwnBytes:    int64(max(0, s.StoredBytes()-s.paidBytes-s.imposedBytes)),
+		OwnBytes:    int64(max(0, s.StoredBytes()-s.paidBytes-s.ImposedBytes)),
 		UnreadBytes: s.OpenerUnreadBytes(),
 	}
 }
@@ -155,8 +155,6 @@ func (r *Reader) Users(after string, limit int) (users []UserUsage) {
 type UserSession struct {
 	ID    string
 	Bytes int64 // the user's part of the session
-	// Opened is set if the user is the session's opener, or if it has none and the user's message has opened it.
-	Opened bool
 }
 
 // SessionsOfUser returns up to limit sessions of this cell that count for a user, in the order of their ids, beginning
@@ -167,12 +165,11 @@ func (r *Reader) SessionsOfUser(identity, after string, limit int) (list []UserS
 	slices.Sort(ids)
 	for _, id := range ids[:min(len(ids), max(limit, 0))] {
 		s := r.Header(id)
-		if s.Identity == identity {
-			list = append(list, UserSession{id, s.openerUsage().Bytes, true})
-			continue
+		bytes := s.openerUsage().Bytes
+		if s.Identity != identity {
+			bytes = int64(r.findPayment(s, wire.UserKey(identity)).bytes)
 		}
-		p := r.findPayment(s, wire.UserKey(identity))
-		list = append(list, UserSession{id, int64(p.bytes), p.isSponsor && s.Identity == ""})
+		list = append(list, UserSession{id, bytes})
 	}
 	return list
 }
