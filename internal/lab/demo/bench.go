@@ -180,18 +180,13 @@ func (b *bencher) writeValues(ctx context.Context) error {
 
 // runClients runs all clients for the benchmark's duration, and returns the time that this took.
 func (b *bencher) runClients(ctx context.Context) time.Duration {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	begun := time.Now()
 	end := begun.Add(b.Duration)
-	b.minutes = nil
 	var wg sync.WaitGroup
 	for i, s := range b.sessions {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			b.runClient(ctx, s, begun, end, NewCallPacer(begun, b.Rate, len(b.sessions), i), rand.New(rand.NewPCG(b.Seed, uint64(i))))
-		}()
+		})
 	}
 	wg.Wait()
 	return time.Since(begun)

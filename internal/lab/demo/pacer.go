@@ -3,6 +3,8 @@ package demo
 import (
 	"context"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/lab/workload"
 )
 
 // CallPacer schedules the calls of one of several clients, so that together they call at a fixed rate.
@@ -37,12 +39,7 @@ func (p *CallPacer) Next(ctx context.Context, end time.Time) (due time.Time, ok 
 		return due, false
 	}
 	if wait := time.Until(due); wait > 0 {
-		t := time.NewTimer(wait)
-		defer t.Stop()
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-		}
+		workload.Sleep(ctx, wait)
 	}
 	// A call that was due before end but could not start until after end is skipped.
 	return due, ctx.Err() == nil && time.Now().Before(end)

@@ -70,7 +70,7 @@ type Node struct {
 // node i gets user port basePort+10i and the management port after it.
 func New(bin, dir string, basePort int) (*Cluster, error) {
 	f := newCluster(bin, dir, basePort)
-	if err := f.prepare(basePort); err != nil {
+	if err := f.prepare(); err != nil {
 		f.Close()
 		return nil, err
 	}
@@ -81,8 +81,8 @@ func newCluster(bin, dir string, basePort int) *Cluster {
 	return &Cluster{bin: bin, Dir: dir, basePort: basePort, spawn: newSpawner(), unreachable: map[string]bool{}}
 }
 
-func (f *Cluster) prepare(basePort int) error {
-	ports, err := FindPorts(basePort) // first, because New may be retried with other ports
+func (f *Cluster) prepare() error {
+	ports, err := FindPorts(f.basePort) // first, because New may be retried with other ports
 	if err != nil {
 		return err
 	}
@@ -202,10 +202,8 @@ func (f *Cluster) EnableWeb() { f.AddFlags("--web") }
 
 // SetWebPage makes the nodes serve a directory on their web ports, unless dir is empty. Call it before Run.
 func (f *Cluster) SetWebPage(dir string) {
-	for _, n := range f.Nodes {
-		if dir != "" {
-			n.Args = append(n.Args, "--web-page", dir)
-		}
+	if dir != "" {
+		f.AddFlags("--web-page", dir)
 	}
 }
 
@@ -261,28 +259,25 @@ func FindPorts(base int) ([]portPair, error) {
 			_ = h.Close()
 		}
 	}()
-	packet := func(port int) (int, error) {
-		c, err := net.ListenPacket("udp", net.JoinHostPort(Host, strconv.Itoa(port)))
+	hold := func(port int) error {
+		l, err := net.Listen("tcp", HostPort(port))
 		if err != nil {
-			return 0, err
-		}
-		held = append(held, c)
-		return c.LocalAddr().(*net.UDPAddr).Port, nil
-	}
-	both := func(port int) (int, error) {
-		l, err := net.Listen("tcp", net.JoinHostPort(Host, strconv.Itoa(port)))
-		if err != nil {
-			return 0, err
+			return err
 		}
 		held = append(held, l)
-		return packet(l.Addr().(*net.TCPAddr).Port)
+		c, err := net.ListenPacket("udp", HostPort(port))
+		if err == nil {
+			held = append(held, c)
+		}
+		return err
 	}
-	freeBoth := func(want int) (port int, err error) {
+	find := func(offset int) (port int, err error) {
 		if base != 0 {
-			return both(want)
+			return base + offset, hold(base + offset)
 		}
 		for range 100 {
-			if port, err = both(sparePort()); err == nil {
+			port = sparePort()
+			if err = hold(port); err == nil {
 				break
 			}
 		}
@@ -290,15 +285,11 @@ func FindPorts(base int) ([]portPair, error) {
 	}
 	var out []portPair
 	for i := range Size {
-		var want portPair
-		if base != 0 {
-			want = portPair{base + 10*i, base + 10*i + 1}
-		}
-		user, err := freeBoth(want.User)
+		user, err := find(10 * i)
 		if err != nil {
 			return nil, err
 		}
-		mgmt, err := freeBoth(want.Mgmt)
+		mgmt, err := find(10*i + 1)
 		if err != nil {
 			return nil, err
 		}

@@ -27,9 +27,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 )
@@ -186,10 +188,7 @@ func (m *Mesh) Close() {
 		p.close()
 	}
 	m.mu.Lock()
-	pipes := make([]*pipe, 0, len(m.pipes))
-	for p := range m.pipes {
-		pipes = append(pipes, p)
-	}
+	pipes := slices.Collect(maps.Keys(m.pipes))
 	m.mu.Unlock()
 	for _, p := range pipes {
 		p.reset()
@@ -323,10 +322,7 @@ func (m *Mesh) DropErr() error {
 // Heal makes every link perfect.
 func (m *Mesh) Heal() {
 	m.mu.Lock()
-	links := make([][2]string, 0, len(m.links))
-	for k := range m.links {
-		links = append(links, k)
-	}
+	links := slices.Collect(maps.Keys(m.links))
 	m.mu.Unlock()
 	for _, k := range links {
 		m.Set(k[0], k[1], Policy{})

@@ -126,15 +126,13 @@ func (l *Load) Run(seed uint64) {
 	for i, ls := range l.All {
 		for loop := range incrLoops + 1 {
 			rng := rand.New(rand.NewPCG(seed, uint64(i*(incrLoops+1)+loop)))
-			l.loops.Add(1)
-			go func() {
-				defer l.loops.Done()
+			l.loops.Go(func() {
 				if loop < incrLoops {
 					l.runIncrLoop(ctx, ls, rng)
 				} else {
 					l.runMixedLoop(ctx, ls, rng)
 				}
-			}()
+			})
 		}
 	}
 }
@@ -146,12 +144,10 @@ func (l *Load) pause(rng *rand.Rand) bool {
 		if l.Pace.Load() == PaceBurst {
 			d = 0
 		}
-		t := time.NewTimer(d)
 		select {
 		case <-l.stop:
-			t.Stop()
 			return false
-		case <-t.C:
+		case <-time.After(d):
 			if l.Pace.Load() != PaceIdle {
 				return true
 			}
@@ -162,9 +158,6 @@ func (l *Load) pause(rng *rand.Rand) bool {
 // IsPermanent reports whether err is permanent, so that further calls on the session
 // would only repeat it.
 func IsPermanent(err error) bool {
-	if err == nil {
-		return false
-	}
 	var typed *baton.Error
 	return errors.Is(err, context.Canceled) || errors.As(err, &typed) && !typed.Code.Retryable()
 }
@@ -236,19 +229,10 @@ func (l *Load) runMixedLoop(ctx context.Context, ls *loadSession, rng *rand.Rand
 // recorded as unacknowledged.
 func (l *Load) Stop(limit time.Duration) bool {
 	close(l.stop)
-	done := make(chan struct{})
-	go func() { l.loops.Wait(); close(done) }()
-	t := time.NewTimer(limit)
-	defer t.Stop()
-	select {
-	case <-done:
-		l.cancel()
-		return true
-	case <-t.C:
-		l.cancel()
-		<-done
-		return false
-	}
+	defer l.cancel()
+	timeout := time.AfterFunc(limit, l.cancel)
+	l.loops.Wait()
+	return timeout.Stop()
 }
 
 // Detach detaches from all sessions, so that other clients can read them
