@@ -39,7 +39,8 @@ const room = defineSession({
   },
   queries: { counts: ({ state: { notes, alarms, tasks, error } }) => ({ notes, alarms, tasks, error }) },
   alarms: {
-    ring(tx) {
+    ring(tx, bytes) {
+      if (bytes) tx.notes.append(randomText(bytes))
       tx.state.alarms++
     },
   },

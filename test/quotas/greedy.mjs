@@ -59,6 +59,7 @@ class Account {
 const readFirst = iterable => iterable[Symbol.asyncIterator]().next()
 
 async function store(account) {
+  await account.try(account.lobby.call('setAlarms', { count: 20, everyMs: 1000, input: 100_000 })) // the host pays
   const own = account.openRoom()
   await Promise.all([own, account.lobby].map(room => account.exhaust(largeBytes, bytes => room.call('append', bytes))))
 }
@@ -102,7 +103,7 @@ async function expectService(site, user) {
   const own = openRoom(page, user)
   await own.call('append', 100_000)
   console.log(`${user}: the call has run`)
-  await own.call('setAlarms', {})
+  await own.call('setAlarms', { input: 100_000 })
   await awaitCount(own, 'alarms', 1)
   console.log(`${user}: the alarm has run`)
   await own.call('startTasks', { name: 'answer', input: 1000 })
