@@ -86,6 +86,9 @@ func (u *wakeups) poll(every time.Duration) {
 			}
 			due = st.DueSessions(self, from, until)
 		})
+		if elapsed%(2*sweepEvery) == 0 && w.cfg.Memory.AreSessionsCrowded() {
+			slices.Reverse(due) // or work that cannot run, and so is most overdue, would always get the free memory
+		}
 		u.activateSessions(slices.DeleteFunc(due, func(id string) bool { return w.taskQueue.onlyWaits(id, until) }))
 		for _, id := range lost {
 			u.wakeSession(id, func(*session) bool { return true })
