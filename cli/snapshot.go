@@ -212,6 +212,13 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		if out.Warning != "" && !con.global.json {
 			fmt.Fprintln(con.Stderr, "warning:", out.Warning)
 		}
+		if out.PredatesLockOut && !con.global.json {
+			fmt.Fprintln(
+				con.Stderr,
+				"warning: the backup predates a lock-out, so the settings for access and backups may have been reset: "+
+					"check `baton settings` before you let clients connect",
+			)
+		}
 		return nil
 	})
 	return cmd

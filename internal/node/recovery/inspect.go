@@ -31,6 +31,8 @@ type SnapshotInfo struct {
 	Bytes        int64        `json:"bytes,omitempty"` // the size of the backup file
 	// WaitingTasks is the number of tasks that are in a wait or a sleep. Only a restore counts them.
 	WaitingTasks int `json:"waiting_tasks,omitempty"`
+	// PredatesLockOut is set by a restore whose certificates have seen a later lock-out than the state.
+	PredatesLockOut bool `json:"predates_lock_out,omitempty"`
 	// BackupTarget is the target of the backup policy, if there is one.
 	BackupTarget string `json:"backup_target,omitempty"`
 	// Cell is the name of the cell whose state this is, and Slots its slots, as ranges such as "0-2047". Both are

@@ -20,17 +20,18 @@ import (
 // is invalid), UNKNOWN_CELL, WRONG_CLUSTER, UNAVAILABLE.
 func Restore(ctx context.Context, c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	var info SnapshotInfo
-	if err := restoreFile(ctx, c, r, lastStepOfRestore(&info)); err != nil {
+	if err := restoreFile(ctx, c, r, c.lastStepOfRestore(&info)); err != nil {
 		return SnapshotInfo{}, err
 	}
 	return info, nil
 }
 
 // lastStepOfRestore returns the step that describes the new cluster in info.
-func lastStepOfRestore(info *SnapshotInfo) lastStep {
+func (c NewCluster) lastStepOfRestore(info *SnapshotInfo) lastStep {
 	return func(st *store.Store) error {
 		*info = snapshotInfo(st)
 		info.WaitingTasks = st.CountWaits()
+		info.PredatesLockOut = c.hasLaterLockOut(st)
 		return nil
 	}
 }

@@ -53,7 +53,7 @@ type EarlyEnd struct {
 // damaged or of another chain gives SNAPSHOT_BAD.
 func RestoreAt(ctx context.Context, c NewCluster, at Moment) (Restored, error) {
 	var info SnapshotInfo
-	read, err := replayArchive(ctx, c, at, lastStepOfRestore(&info))
+	read, err := replayArchive(ctx, c, at, c.lastStepOfRestore(&info))
 	if err != nil {
 		return Restored{}, err
 	}
