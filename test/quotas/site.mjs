@@ -10,6 +10,10 @@ import { Cluster } from '../web/cluster.mjs'
 
 const timeoutMs = 60_000
 
+// The node would inherit these, and leave its garbage collector alone.
+delete process.env.GOGC
+delete process.env.GOMEMLIMIT
+
 /** Starts a node that has default settings, apart from its memory and its disk budget. */
 export async function startSite({ memoryMiB, diskBudget }) {
   const issuer = createIssuer()
