@@ -12,9 +12,10 @@ import (
 // own. "Memory" in DESIGN.md has the rules.
 
 const (
-	// These are estimates of the memory of an empty activation, of each deduplication window, and of the actor's stack.
+	// These are estimates of the memory of an empty activation, of each decoded timer, member or deduplication window
+	// beside its data, and of the actor's stack.
 	activationBytes = 4 << 10
-	windowBytes     = 256
+	decodedBytes    = 256
 	actorBytes      = 12 << 10
 	// activationBytesMax bounds what one activation counts, so that the largest session fits into the smallest pool.
 	activationBytesMax = 12 << 20
@@ -77,9 +78,9 @@ func (s *session) weighAlone(dataBytes int) int {
 
 // dataBytes returns the size of what the activation holds, and of the keys that its handlers read from the replica.
 func (a *activation) dataBytes() int {
-	bytes := a.bytes + a.outbox.Bytes() + a.recentItems.bytes() + len(a.members)*wire.EntryOverheadBytes
+	bytes := a.bytes + a.outbox.Bytes() + a.recentItems.bytes() + (len(a.timers)+len(a.members))*decodedBytes
 	for _, win := range a.windows {
-		bytes += windowBytes
+		bytes += decodedBytes
 		for _, reply := range win.replies {
 			bytes += replySize(reply)
 		}
@@ -98,7 +99,8 @@ func (s *session) reserveMemory(sum store.Summary, user wire.CallerKey) bool {
 		return true
 	}
 	f.user = user
-	return s.holdMemory(cmp.Or(sum.Sponsor, sum.Identity), s.weighAlone(int(sum.Bytes-sum.ItemBytes)-wire.SessionBytesFixed))
+	data := int(sum.Bytes-sum.ItemBytes) - wire.SessionBytesFixed + sum.Timers*decodedBytes
+	return s.holdMemory(cmp.Or(sum.Sponsor, sum.Identity), s.weighAlone(data))
 }
 
 // admitsNodeRequest reports whether there is memory for a request from a node. Only users are refused: back ends, tasks and

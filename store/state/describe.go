@@ -17,6 +17,8 @@ type Summary struct {
 	FirstEpoch uint64
 	// Attached is the number of attachments.
 	Attached int
+	// Timers is the number of alarms, tasks and streams.
+	Timers int
 	// ExpiresUS is the log time at which the TTL ends, 0 while it does not run.
 	ExpiresUS uint64
 	TTLUS     uint64
@@ -57,7 +59,7 @@ func (r *Reader) summary(s *Session) Summary {
 		sponsor = s.Sponsor.Name
 	}
 	return Summary{
-		ID: s.ID, Owner: s.Owner.Proto(), Epoch: s.Epoch, Attached: len(s.Attachments),
+		ID: s.ID, Owner: s.Owner.Proto(), Epoch: s.Epoch, Attached: len(s.Attachments), Timers: s.timers,
 		ExpiresUS: r.ExpiryOf(s), TTLUS: s.TTLUS, DueUS: s.DueUS(), FailedWork: s.kept, Bytes: uint64(s.Bytes()), Change: s.Change,
 		Migration: s.Migration, Identity: s.Identity, Shared: s.Shared, StateVersion: s.StateVersion, Valid: r.IsValid(s.Owner),
 		ItemBytes: uint64(s.ItemBytes()), FirstEpoch: s.FirstEpoch, Asleep: s.IsAsleep(),

@@ -47,16 +47,17 @@ func (m Memory) ClientLimits(files int) (unauthenticated, users connlimit.Limits
 	return unauthenticated, users
 }
 
-// SessionBytes returns what the sessions that are active without a client may hold.
-func (m Memory) SessionBytes() int { return max(m.orAssumed()/8, 16<<20) }
+// sharedBytes returns what users, sessions without clients and Redis keys share. That is half of the memory, and less below
+// 512 MiB, where the program, its caches and its garbage need more than the other half.
+func (m Memory) sharedBytes() int { return min(m.orAssumed()/2, (m.orAssumed()-192<<20)/5*4) }
 
-// UserBytes returns what users may make the node hold while Redis keys and sessions without clients hold otherBytes. All
-// share half of the memory, and less below 512 MiB, where the program itself needs more than the other half. Users keep
-// at least an eighth.
+// SessionBytes returns what the sessions that are active without a client may hold.
+func (m Memory) SessionBytes() int { return max(m.sharedBytes()/4, 16<<20) }
+
+// UserBytes returns what users may make the node hold while Redis keys and sessions without clients hold otherBytes. Users
+// keep at least an eighth of the memory.
 func (m Memory) UserBytes(otherBytes int) int {
-	all := m.orAssumed()
-	shared := min(all/2, (all-128<<20)/3*2)
-	return max(shared-otherBytes, all/8)
+	return max(m.sharedBytes()-otherBytes, m.orAssumed()/8)
 }
 
 // TaskBytes returns the memory for running attempts of tasks.
