@@ -96,8 +96,11 @@ func (c *Caller) call(ctx context.Context, req Request) (Response, error) {
 	if req.WillOpen && c.cfg.Router.LocalLocation(session).GetGone() == wire.Code_UNKNOWN_SESSION {
 		return Response{}, wire.Errorf(wire.Code_UNKNOWN_SESSION, "this node does not know session %q", session)
 	}
-	// The payload is copied because the sender may still use it after ctx has ended.
-	payload := bytes.Clone(req.Payload)
+	// The payload is copied because the sender may still use it after ctx has ended. Nobody changes a task's payload.
+	payload := req.Payload
+	if req.Method != wire.TaskReportMethod && req.Method != wire.TaskCallMethod {
+		payload = bytes.Clone(payload)
+	}
 	var firstSeq uint64
 	var lastErr error
 	began := c.cfg.Clock.Now()

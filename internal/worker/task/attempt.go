@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -25,6 +26,10 @@ const (
 	// client can keep up.
 	outputsMax      = wire.OutboxMax / 4
 	outputsBytesMax = wire.OutboxBytesMax / 4
+	// While all attempts of a node have more than nodeBacklogHigh bytes of uncommitted outputs and messages, each that has
+	// more than attemptBacklogLow waits for its commit before it produces more (P9).
+	nodeBacklogHigh   = 8 << 20
+	attemptBacklogLow = 8 << 10
 	// noSpaceRetry is the delay before an attempt sends a report again that was refused because of a quota, a storage
 	// limit or overload.
 	noSpaceRetry = time.Second
@@ -55,7 +60,7 @@ func (a *Attempt) Emit(value []byte) error {
 	}
 	for a.Err() == nil {
 		if a.reporter.queueOutput(value) {
-			return nil
+			return a.reporter.limitBacklog()
 		}
 		if err := a.reporter.flushOutputs(); err != nil {
 			return err
@@ -174,6 +179,10 @@ type reporter struct {
 	// whose virtual time stands still while a goroutine waits for a mutex.
 	sending chan struct{}
 
+	// backlog is the size of the outputs and messages that are queued or being sent, and nodeBacklog its sum for all attempts.
+	backlog     atomic.Int64
+	nodeBacklog *atomic.Int64
+
 	mu      sync.Mutex
 	queue   [][]byte // outputs that are not sent yet
 	bytes   int      // the total size of the outputs in queue
@@ -182,16 +191,17 @@ type reporter struct {
 	streams streamQueue
 }
 
-func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Config, info handler.TaskAttempt) *reporter {
+func newReporter(ctx context.Context, cancel context.CancelCauseFunc, runner *Runner, info handler.TaskAttempt) *reporter {
 	return &reporter{
-		ctx:     ctx,
-		cancel:  cancel,
-		cfg:     cfg,
-		info:    info,
-		wake:    make(chan struct{}, 1),
-		sending: make(chan struct{}, 1),
-		next:    info.Outputs,
-		number:  info.Number,
+		ctx:         ctx,
+		cancel:      cancel,
+		cfg:         &runner.cfg,
+		nodeBacklog: &runner.backlog,
+		info:        info,
+		wake:        make(chan struct{}, 1),
+		sending:     make(chan struct{}, 1),
+		next:        info.Outputs,
+		number:      info.Number,
 	}
 }
 
@@ -218,8 +228,22 @@ func (r *reporter) queueOutput(value []byte) bool {
 	}
 	push := topic.EncodeOutput(r.info.Name, topic.Output{Key: r.info.Key, Attempt: int(r.number), Index: r.next, Value: value})
 	r.queue, r.bytes, r.next = append(r.queue, push), r.bytes+len(push), r.next+1
+	r.addBacklog(len(push))
 	r.wakeSender()
 	return true
+}
+
+func (r *reporter) addBacklog(bytes int) {
+	r.backlog.Add(int64(bytes))
+	r.nodeBacklog.Add(int64(bytes))
+}
+
+// limitBacklog commits the attempt's backlog if the node holds too much. It waits for no other attempt.
+func (r *reporter) limitBacklog() error {
+	if r.backlog.Load() > attemptBacklogLow && r.nodeBacklog.Load() > nodeBacklogHigh {
+		return r.flushOutputs()
+	}
+	return nil
 }
 
 func (r *reporter) wakeSender() {
@@ -256,6 +280,7 @@ func (r *reporter) sendAfterOutputs(report *wire.TaskReport) (receipt []byte, _ 
 	defer func() { <-r.sending }()
 	r.mu.Lock()
 	pushes, outputs := r.queue, r.next
+	defer r.addBacklog(-r.bytes - r.streams.cost)
 	r.queue, r.bytes = nil, 0
 	messages := r.streams.take()
 	r.mu.Unlock()
@@ -289,6 +314,7 @@ func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure er
 func (r *reporter) send(report *wire.TaskReport) (receipt []byte, _ error) {
 	report.Attempt = r.info.Ref
 	payload, err := proto.Marshal(report)
+	report.Pushes, report.StreamSends = nil, nil // frees them during the wait
 	for err == nil && r.ctx.Err() == nil {
 		receipt, err = r.cfg.Call(r.ctx, r.info.Session, wire.TaskReportMethod, payload)
 		switch code := wire.CodeOf(err); {

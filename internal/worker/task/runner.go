@@ -90,6 +90,7 @@ type Runner struct {
 
 	ok, retried, failed, superseded, waited, held atomic.Uint64
 	isDraining                                    atomic.Bool
+	backlog                                       atomic.Int64 // see reporter.nodeBacklog
 	// withSteps has the names of the tasks that have begun a step on this node.
 	withSteps sync.Map
 
@@ -215,7 +216,7 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	limit := withTimeLimit(ctx, def.Timeout)
 	defer limit.stop()
 	traced, endSpan := startSpan(limit, r.cfg.Tracer, &info)
-	a := &Attempt{Context: traced, TaskAttempt: info, reporter: newReporter(ctx, cancel, &r.cfg, info)}
+	a := &Attempt{Context: traced, TaskAttempt: info, reporter: newReporter(ctx, cancel, r, info)}
 	a.Steps = newSteps(info, a.reporter, limit, r)
 	stopWatch := r.watcher.add(ctx, cancel, &a.TaskAttempt)
 	a.reporter.steps = a.Steps

@@ -44,6 +44,8 @@ func (a *Attempt) SendToStream(id string, message wire.StreamPiece, checkpoint [
 	for a.Err() == nil {
 		var err error
 		switch obstacle := a.reporter.queueSend(&wire.StreamSend{Stream: id, Message: message}, checkpoint); obstacle {
+		case nil:
+			return a.reporter.limitBacklog()
 		case errQueueFull:
 			err = a.reporter.flushOutputs()
 		case errCongested:
@@ -117,7 +119,9 @@ func (r *reporter) queueSend(send *wire.StreamSend, checkpoint []byte) error {
 	}
 	q.report.StreamSends = append(q.report.StreamSends, send)
 	q.report.Checkpoint, q.report.CheckpointOutputs = checkpoint, r.next
-	q.cost += wire.StreamPiece(send.GetMessage()).Cost()
+	cost := wire.StreamPiece(send.GetMessage()).Cost()
+	q.cost += cost
+	r.addBacklog(cost)
 	r.wakeSender()
 	return nil
 }
