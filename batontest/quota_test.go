@@ -1,6 +1,8 @@
 package batontest_test
 
 import (
+	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -57,4 +59,36 @@ func TestReaderWithTooManyUnreadBytesLosesAStream(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSessionsOfOneUserTakeTurnsWithMessages(t *testing.T) {
+	const letters = 200
+	post, receive := baton.Method[none, none]("post"), baton.Method[none, none]("receive")
+	var begun atomic.Int64
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		handlers.Handle(mux, post, func(tx *handlers.Tx, _ none) (_ none, err error) {
+			for i := 0; i < letters && err == nil; i++ {
+				err = receive.Send(tx.Opening(handlers.NewSession{}), fmt.Sprint("inbox", i), none{})
+			}
+			return none{}, err
+		})
+		handlers.Handle(mux, receive, func(*handlers.Tx, none) (none, error) {
+			begun.Add(1)
+			time.Sleep(5 * time.Second)
+			return none{}, nil
+		})
+		return mux
+	}
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		batontest.Call(c.Open("eve", baton.OpenOptions{}), post, none{})
+		c.AdvanceWithPolls(3 * time.Second)
+		if n := begun.Load(); n == 0 || n > letters/2 {
+			t.Errorf("%d handlers run at once", n)
+		}
+		c.AdvanceWithPolls(time.Minute)
+		if n := begun.Load(); n != letters {
+			t.Errorf("%d handlers have run, want %d", n, letters)
+		}
+	})
 }

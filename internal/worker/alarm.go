@@ -65,6 +65,9 @@ func (src timerSource) offer(b *batch) {
 		}
 		return
 	}
+	if !t.GetId().IsTask() && !t.GetId().IsStream() && !b.takeTurn(t.Caller()) {
+		return
+	}
 	state := handler.CloneState(t)
 	b.add(&request{
 		work: &alarmRun{alarm: t, state: state}, lane: laneOfTimer(t), policy: &timerPolicy, dueUS: t.GetDueUs(),

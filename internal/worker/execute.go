@@ -35,6 +35,7 @@ type batch struct {
 	// isClosing is set if a handler of an earlier batch has closed the session; see close.go.
 	isClosing bool
 	overQuota overQuota
+	turnOf    string // the user of whose workTurns the batch holds one, if any
 
 	// The following fields are set while the handlers run.
 	state version

@@ -42,6 +42,9 @@ func (src messageSource) offer(b *batch) {
 	})
 	if s.inbox.pending = len(messages) > 0; s.inbox.pending {
 		s.keepActive()
+		if !b.takeTurn(messages[0].Caller()) {
+			return
+		}
 	}
 	for _, m := range messages {
 		r := s.w.newMessageRequest(s.id, m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
@@ -64,7 +67,7 @@ func (w *Worker) newMessageRequest(session string, m *wire.Message, expiring boo
 		permission:  wire.Permission_PERMISSION_INTERNAL,
 		seq:         m.GetId(),
 		cause:       m.GetCause(),
-		causedBy: m.Caller(),
+		causedBy:    m.Caller(),
 		method:      m.GetMethod(),
 		payload:     m.GetPayload(),
 		event:       &event{peer: m.GetFrom()},

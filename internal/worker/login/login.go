@@ -16,7 +16,7 @@ import (
 
 // Hooks runs the application's authorization hooks on the session's state in the local replica. The methods return the
 // errors of handler.Authorizer, or errors with the codes NO_APP, RETRY, APPLICATION_ERROR, UPGRADE_FAILED or
-// HANDLER_ERROR.
+// HANDLER_ERROR, or with OVERLOADED if they take too long.
 type Hooks interface {
 	Authorize(ctx context.Context, session string, user User) (Answer, error)
 	// AuthorizeOpen decides whether a user may open a session that does not exist. It returns the TTL of the new
