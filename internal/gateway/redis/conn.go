@@ -26,6 +26,7 @@ type conn struct {
 	batchMax int       // maximum number of tasks in the next batch
 	work     int       // work not yet charged to the user
 	lost     bool      // the cluster did not answer in time
+	isCorked bool      // see readLastInput
 	since    time.Time // when it connected
 
 	// held is the memory of the connection in bytes; see memory.go. input and output are parts of
@@ -95,6 +96,9 @@ func (c *conn) serve() {
 func (c *conn) readInput(read []byte) (n int, err error) {
 	for quiet := false; ; quiet = true {
 		if idle := c.s.drainIdleTimeout(); idle > 0 {
+			if c.endsWithReply() {
+				return c.readLastInput(read)
+			}
 			if quiet { // input may have come at the same time as the deadline
 				idle = quietTimeMin
 			}
