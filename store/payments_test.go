@@ -108,10 +108,11 @@ func TestRepliesOfGuestsCannotFillTheOpener(t *testing.T) {
 	h.ok(h.changeBy("eve", sized("eve", userQuota)))
 	h.ok(call(1, 100))
 	h.wantBytes("eve", userQuota)
+	h.ok(h.changeBy("ada", sized("ada", userQuota*7/10)))
 	before := h.usage("ada").Bytes
 	h.ok(call(2, userQuota*9/10))
 	h.wantBytes("ada", before)
-	h.refuse(wire.Code_QUOTA_EXCEEDED, call(3, userQuota*9/10))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, call(3, userQuota*3/10))
 }
 
 func TestTicksLeaveTheOpenerAQuarter(t *testing.T) {

@@ -123,20 +123,32 @@ func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, gro
 			sent += state.MessageCharge(m)
 		}
 	}
+	isEnding := s.Closing || c.GetClose()
+	if isEnding { // only its messages outlast the session
+		bytes = 0
+	}
 	bytes += sent
 	if bytes <= 0 {
 		return true
 	}
 	limit := p.payer.limit
 	sendsLittle := sent == 0 || fitsClosingAllowance(tx, c)
-	if p.stored <= 0 && sendsLittle {
+	if isEnding || p.stored <= 0 && sendsLittle {
 		limit = replyLimit
 	}
 	a := tx.Allowance(p.payer.guest)
 	if !isGuest {
 		a = tx.OpenerAllowance(s)
 	}
-	return fitsLimit(a, bytes, limit) || p.payer.isOwn && sendsLittle && fitsReserve(a, bytes)
+	return fitsLimit(a, bytes, limit) || p.payer.isOwn && sendsLittle && fitsReserve(a, bytes) ||
+		c.GetDelivery() != nil && (isGuest || c.GetByOpener()) && fitsDelivery(a, bytes, tx.Inbox(s.ID, 0, 1)[0])
+}
+
+// fitsDelivery keeps a user who is full from losing a message that was accepted, such as a bill. Its handler can always
+// use the bytes that the message frees, and a few more up to a limit beyond the one at which sends are refused.
+func fitsDelivery(a state.Allowance, bytes int, m *wire.Message) bool {
+	bytes -= state.MessageCharge(m)
+	return bytes <= closingAllowance && fitsLimit(a, bytes, replyLimit+1)
 }
 
 // fitsTokenQuota is like fitsQuota, for the API token that has opened the session.

@@ -258,8 +258,7 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 	case s.Closing && fitsClosingAllowance(tx, c): // the session frees its space only after the close hooks of its streams
 	case tx.WouldExceedBudget(grown + sent):
 		return wire.Code_BUDGET_EXCEEDED
-	case s.Closing, c.GetClose():
-	case !p.fitsQuota(tx, s, c, grown), !p.fitsTokenQuota(tx, s, grown):
+	case !p.fitsQuota(tx, s, c, grown), !s.Closing && !c.GetClose() && !p.fitsTokenQuota(tx, s, grown):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
