@@ -437,6 +437,8 @@ func TestEveryEffectOfAWriteIsKnown(t *testing.T) {
 		"no_room",
 		"shared_values",
 		"ttl_us",
+		"user", // like by_opener, it says who pays, and has no effect of its own
+		"by_opener",
 	}
 	fields := (&wire.Write{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
