@@ -151,7 +151,7 @@ func TestImport(t *testing.T) {
 		rig.Must(t, s.open(t.Context(), "order", "checkout", nil))
 		s.await(t, "session show order", waiting)
 		s.importText(t, strings.Replace(s.expect(t, exitOK, "export --session order").stdout, "order", "copy", 1), exitOK, "")
-		s.expect(t, exitOK, "session show copy", "held because it was imported")
+		s.expect(t, exitOK, "session show copy", "held until you retry it, because it was imported")
 		s.expect(t, exitOK, "session retry copy")
 		s.await(t, "session show copy", waiting)
 		if n := code.charges.Load(); n != 1 {
