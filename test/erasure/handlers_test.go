@@ -41,7 +41,7 @@ var (
 	list  = handlers.List[string]("list")
 	items = handlers.Map[string]("map")
 	news  = baton.Topic[string]("news")
-	echo  = baton.Stream[string, string, string]("echo")
+	echo  = baton.Stream[string, string, string]("echo-stream")
 )
 
 // countWork counts the alarms, messages and tasks that have taken effect, in the key "done".
