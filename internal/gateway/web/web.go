@@ -194,10 +194,9 @@ func (g *Gateway) withHandlers(next http.Handler) http.Handler {
 	})
 }
 
-// logRefusedPage counts a page that cannot connect, and logs why, because browsers hide the reason from
+// logRefusedPage logs why a page cannot connect, because browsers hide the reason from
 // the page.
 func (g *Gateway) logRefusedPage(r *http.Request, why string) {
-	r.Context().Value(socketKey{}).(*socket).onRefusal(wire.Code_PERMISSION_DENIED)
 	last, now := g.warned.Load(), g.cfg.Now().UnixNano()
 	if now-last >= int64(warnEvery) && g.warned.CompareAndSwap(last, now) {
 		g.cfg.Log.Warn(why, "origin", r.Header.Get("Origin"), "remote", r.RemoteAddr)
@@ -207,6 +206,7 @@ func (g *Gateway) logRefusedPage(r *http.Request, why string) {
 // refuseNonUpgradeRequest responds to a request that opens no WebSocket, with the reason.
 func (g *Gateway) refuseNonUpgradeRequest(w http.ResponseWriter, r *http.Request) {
 	if !g.allowOrigin(r) {
+		r.Context().Value(socketKey{}).(*socket).onRefusal(wire.Code_PERMISSION_DENIED)
 		g.logRefusedPage(r, "a page may not connect: allow its origin in the setting web-origins")
 		http.Error(
 			w,

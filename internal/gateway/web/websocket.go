@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 const (
@@ -38,15 +39,16 @@ var messageBuffers = sync.Pool{New: func() any { return new([messageBufferBytes]
 // client's messages concatenated. It returns at once, so that the HTTP request can
 // be freed.
 func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
+	s := r.Context().Value(socketKey{}).(*socket)
 	if !r.ProtoAtLeast(1, 1) || r.Header.Get("Upgrade") == "" {
+		s.onRefusal(wire.Code_BAD_REQUEST)
 		g.logRefusedPage(
 			r,
 			"a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection",
 		)
 	}
 	w.Header().Set("Connection", "close") // after a refusal the client must reconnect, which is rate-limited
-	s := r.Context().Value(socketKey{}).(*socket)
-	if s.isProxy { // from now on the connection is this client's alone
+	if s.isProxy {                        // from now on the connection is this client's alone
 		connlimit.FromContext(r.Context()).Release()
 		if !s.holding.CountAsUnauthenticated(connlimit.AddressOf(r.RemoteAddr)) {
 			s.refuseForMemory(w, r)
