@@ -25,6 +25,7 @@ var sessionMutants = []Mutant{
 		Name:      "stale-replica",
 		Invariant: "P4",
 		Fault:     "an owner activates a session from a replica that lacks its last write",
+		Nemesis:   "disk-stall",
 		Package:   "test/sim",
 		Test:      "TestQueryAtAnOwnerWhoseReplicaLags",
 		Edits: []Edit{
