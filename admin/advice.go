@@ -153,6 +153,9 @@ func (n NodeStatus) settingsAdvice() (out []string) {
 	if names := strings.Join(n.DifferingSettings, ", "); names != "" {
 		out = append(out, n.Name+" follows the cluster, not its own --set, for "+names+": correct that flag, or use baton settings set")
 	}
+	if n.KeysProblem != "" {
+		out = append(out, n.Name+" cannot fetch the keys for logins ("+n.KeysProblem+"): check the setting auth, and the issuer")
+	}
 	if n.IgnoresAuth {
 		out = append(out, n.Name+" ignores the setting auth, because its program has its own Authorize")
 	}

@@ -25,6 +25,8 @@ type Limits struct {
 	OwnTuning Tuning `json:"own_tuning"`
 	// Access has the rules that were set. A fingerprint stands for public keys, and for the query of a URL.
 	Access AccessRules `json:"access"`
+	// KeysProblem is the leader's NodeStatus.KeysProblem after a change of the setting auth.
+	KeysProblem string `json:"keys_problem,omitempty"`
 	// Lagging names the cells that have not confirmed a change. They catch up by themselves.
 	Lagging []string `json:"lagging,omitempty"`
 }

@@ -157,6 +157,8 @@ type NodeStatus struct {
 	DifferingSettings []string `json:"differing_settings,omitempty"`
 	// IgnoresAuth is set if the cluster has keys for logins, and the node's program has its own hook instead.
 	IgnoresAuth bool `json:"ignores_auth,omitempty"`
+	// KeysProblem says why the node's last fetch of the key set in the setting auth has failed.
+	KeysProblem string `json:"keys_problem,omitempty"`
 	// CertificateEnd is when the node's certificate expires, zero if the node is unreachable.
 	CertificateEnd time.Time `json:"certificate_end,omitzero"`
 	// ClockAheadUS is how far the node's wall clock is ahead of the clocks of most nodes, negative

@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -33,6 +35,11 @@ func TestSettings(t *testing.T) {
 	m.expect(t, exitUsage, "settings set disk-budget=100B", "stops writes", "--force")
 	m.expect(t, exitOK, "settings set --force session-items=100B sleep-after=3m")
 	m.expect(t, exitOK, "status", "not its own --set, for sleep-after:")
+
+	issuer := httptest.NewServer(http.NotFoundHandler())
+	defer issuer.Close()
+	m.expect(t, exitOK, "settings set auth="+issuer.URL, "logins fail", "404 Not Found")
+	m.expect(t, exitOK, "status", "n1 cannot fetch the keys for logins")
 }
 
 func TestFirstValues(t *testing.T) {

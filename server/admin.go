@@ -72,6 +72,7 @@ func (n *Node) openOperator(context.Context) error {
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later
+			FetchKeys:   n.fetchKeys,
 			Leave:       n.leaveAndClose, Release: n.worker.Release,
 		},
 	})
@@ -82,6 +83,12 @@ func (n *Node) openOperator(context.Context) error {
 	n.cluster.WhileLeader(n.operator.RemoveStaleWorkers)
 	n.cluster.WhileLeader(n.operator.ForgetDeadNodes)
 	return nil
+}
+
+// fetchKeys implements operator.Local.FetchKeys. The node must serve.
+func (n *Node) fetchKeys() string {
+	n.rules.FetchKeys()
+	return n.rules.KeysProblem()
 }
 
 // checkReady implements operator.Local.Ready.
@@ -116,6 +123,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	if n.serves.Load() {
 		l.Backup = n.backupStatus()
 		n.cluster.FSM().View(func(st *store.Reader) { l.DifferingSettings = n.cfg.differingSettings(st) })
+		l.KeysProblem = n.rules.KeysProblem()
 		l.IgnoresAuth = n.cfg.Authorize != nil && rules.NamesKeys(n.cluster.FSM().AccessRules().Find(wire.RuleAuth).GetValue())
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{

@@ -67,6 +67,9 @@ func (n *Node) handleEvents(events []store.Event) {
 			n.fail(err)
 		}
 	}
+	if n.serves.Load() {
+		n.rules.Update()
+	}
 	n.worker.Observe(events)
 	n.director.RequestScan()
 	n.cellLeader.Observe(events)

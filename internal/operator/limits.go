@@ -73,6 +73,9 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 	}
 	lagging := o.cfg.Cells.SpreadSettings(ctx)
 	out, err := o.getLimits(ctx, struct{}{})
+	if c.Access[wire.RuleAuth] != "" {
+		out.KeysProblem = o.cfg.Local.FetchKeys()
+	}
 	out.Lagging = o.cfg.Cells.Labels(lagging)
 	return out, err
 }

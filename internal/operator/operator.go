@@ -92,6 +92,8 @@ type Access interface {
 
 // Local holds the operations that concern only this node.
 type Local struct {
+	// FetchKeys waits until the node has tried to fetch the keys for logins, and returns admin.NodeStatus.KeysProblem.
+	FetchKeys func() string
 	// Ready returns NOT_LEADER, with the reason, until the node has finished starting.
 	// Connections and Leave are not called before that.
 	Ready       func() error

@@ -43,9 +43,10 @@ type LocalStatus struct {
 	AwaitedApps []string `json:"awaited_apps,omitempty"`
 	// NewerSessions has examples of the sessions whose state version is above that of all connected apps.
 	NewerSessions []string `json:"newer_sessions,omitempty"`
-	// DifferingSettings and IgnoresAuth are those of admin.NodeStatus.
+	// DifferingSettings, IgnoresAuth and KeysProblem are those of admin.NodeStatus.
 	DifferingSettings []string `json:"differing_settings,omitempty"`
 	IgnoresAuth       bool     `json:"ignores_auth,omitempty"`
+	KeysProblem       string   `json:"keys_problem,omitempty"`
 	// FailedUpgrades has examples of the sessions whose upgrade to a newer state version fails.
 	FailedUpgrades []string `json:"failed_upgrades,omitempty"`
 }
@@ -127,6 +128,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			ns.Reachable, ns.AppliedIndex, ns.FsyncP99US, ns.LogWrites, ns.Batch = asked, l.Applied, l.FsyncP99, l.Writes, l.Batch
 			ns.LeaseLeftUS, ns.Apps, ns.SetAside, ns.Storage = l.LeaseUS, l.Apps, l.SetAside, l.Storage
 			ns.DifferingSettings, ns.IgnoresAuth = l.DifferingSettings, l.IgnoresAuth
+			ns.KeysProblem = l.KeysProblem
 			ns.TaskQueue = l.TaskQueue
 			ns.Conns, ns.CertificateEnd, ns.ClockAheadUS = l.Conns, l.CertEnd, l.ClockUS
 			out.Nodes = append(out.Nodes, ns)

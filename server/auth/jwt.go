@@ -41,6 +41,8 @@ type JWT struct {
 	UserClaim string
 	// Log receives errors from reading or fetching keys, and warnings. It may be nil.
 	Log *slog.Logger
+	// OnFetch, if set, is called after each fetch of a key set, with nil if that has brought a usable key.
+	OnFetch func(error)
 }
 
 // clockSkew is how far the issuer's clock and a node's may differ.
@@ -169,7 +171,7 @@ func (j JWT) openKeys(ctx context.Context) (verifier, error) {
 			return parse(func(*jwt.Token) (any, error) { return file.Get(), nil })
 		}, err
 	}
-	set, err := openKeySet(ctx, j.Keys, http.DefaultClient, log)
+	set, err := openKeySet(ctx, j.Keys, http.DefaultClient, log, j.OnFetch)
 	return set.verify, err
 }
 

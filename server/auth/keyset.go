@@ -42,6 +42,7 @@ type keySet struct {
 	name   string // url for the log: without its query, which may be a secret
 	client *http.Client
 	log    *slog.Logger
+	report func(error) // JWT.OnFetch
 
 	last atomic.Pointer[fetchResult]
 	// fetching is a lock with a cancellable wait, held during a fetch.
@@ -58,12 +59,12 @@ type fetchResult struct {
 	failed bool
 }
 
-func openKeySet(ctx context.Context, address string, client *http.Client, log *slog.Logger) (*keySet, error) {
+func openKeySet(ctx context.Context, address string, client *http.Client, log *slog.Logger, report func(error)) (*keySet, error) {
 	if _, err := url.ParseRequestURI(address); err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the key set at %s cannot be used: %w", address, err)
 	}
 	s := &keySet{
-		ctx: ctx, url: address, client: client, log: log,
+		ctx: ctx, url: address, client: client, log: log, report: report,
 		fetching: make(chan struct{}, 1), fetched: make(chan struct{}, 1), unknown: map[uint64]time.Time{},
 	}
 	s.name, _, _ = strings.Cut(address, "?")
@@ -117,6 +118,13 @@ func (s *keySet) fetch() error {
 		s.log.Info("the key set has keys that cannot verify tokens", "url", s.name, "usable", len(result.keys), "unusable", result.unusable)
 	}
 	s.last.Store(result)
+	switch {
+	case s.report == nil:
+	case err == nil && len(set.keys) == 0:
+		s.report(errors.New("the set has no key that verifies signatures"))
+	default:
+		s.report(err)
+	}
 	select {
 	case s.fetched <- struct{}{}:
 	default:

@@ -34,7 +34,13 @@ func startIssuer(t *testing.T, cacheControl string, keys ...string) *issuer {
 	i := &issuer{t: t, cacheControl: cacheControl}
 	i.publish(keys...)
 	var err error
-	i.set, err = openKeySet(t.Context(), "https://login.example.com/jwks.json", &http.Client{Transport: i}, slog.New(slog.DiscardHandler))
+	i.set, err = openKeySet(
+		t.Context(),
+		"https://login.example.com/jwks.json",
+		&http.Client{Transport: i},
+		slog.New(slog.DiscardHandler),
+		nil,
+	)
 	rig.Must(t, err)
 	return i
 }

@@ -27,22 +27,37 @@ type parsed struct {
 	from    *wire.AccessRules
 	origins []string
 	proxies admission.Proxies
-	login   login
+	login   *login
 }
 
 type authorizeFunc = func(context.Context, auth.Request) (handlers.Identity, error)
 
 // login checks JSON Web Tokens. It outlasts a change of other rules, because its issuer may be down then.
 type login struct {
-	config auth.JWT
-	open   func() (authorizeFunc, error) // its first call may fetch the keys
-	close  func()
+	loginRules
+	open    func() (authorizeFunc, error) // it waits for the first fetch of the keys
+	close   func()
+	problem atomic.Pointer[error] // of the last fetch
+}
+
+type loginRules struct{ keys, issuer, audience, userClaim string }
+
+func (f *Follower) startLogin(r loginRules) *login {
+	ctx, cancel := context.WithCancel(f.ctx)
+	l := &login{loginRules: r, close: cancel}
+	config := auth.JWT{Keys: r.keys, Issuer: r.issuer, Audience: r.audience, UserClaim: r.userClaim, Log: f.log}
+	config.OnFetch = func(err error) { l.problem.Store(&err) }
+	l.open = sync.OnceValues(func() (authorizeFunc, error) { return config.Authorize(ctx) })
+	if NamesKeys(r.keys) {
+		go func() { _, _ = l.open() }() // Authorize reports the error
+	}
+	return l
 }
 
 // NewFollower returns a Follower of the rules that source returns.
 func NewFollower(ctx context.Context, source func() *wire.AccessRules, log *slog.Logger) *Follower {
 	f := &Follower{ctx: ctx, source: source, log: log}
-	f.last.Store(&parsed{login: login{close: func() {}}})
+	f.last.Store(&parsed{login: f.startLogin(loginRules{})})
 	return f
 }
 
@@ -61,14 +76,10 @@ func (f *Follower) current() *parsed {
 	}
 	next.origins = splitList(get(wire.RuleWebOrigins))
 	next.proxies, _ = admission.ParseProxies(splitList(get(wire.RuleTrustedProxies))) // Check has accepted them
-	config := auth.JWT{
-		Keys: get(wire.RuleAuth), Issuer: get(wire.RuleIssuer), Audience: get(wire.RuleAudience), UserClaim: get(wire.RuleUserClaim),
-		Log: f.log,
-	}
-	if config != next.login.config {
+	r := loginRules{get(wire.RuleAuth), get(wire.RuleIssuer), get(wire.RuleAudience), get(wire.RuleUserClaim)}
+	if r != next.login.loginRules {
 		next.login.close()
-		ctx, cancel := context.WithCancel(f.ctx)
-		next.login = login{config, sync.OnceValues(func() (authorizeFunc, error) { return config.Authorize(ctx) }), cancel}
+		next.login = f.startLogin(r)
 	}
 	f.last.Store(next)
 	return next
@@ -80,9 +91,20 @@ func (f *Follower) Origins() []string { return f.current().origins }
 // Proxies returns the trusted proxies.
 func (f *Follower) Proxies() admission.Proxies { return f.current().proxies }
 
-// FetchKeys fetches the issuer's keys, if there is an issuer, so that the first client need not wait for them.
+// Update begins to fetch the keys of a new issuer. It does not block.
+func (f *Follower) Update() { f.current() }
+
+// KeysProblem returns why the last fetch of the issuer's keys has failed, or "".
+func (f *Follower) KeysProblem() string {
+	if err := f.current().login.problem.Load(); err != nil && *err != nil {
+		return (*err).Error()
+	}
+	return ""
+}
+
+// FetchKeys waits for the first fetch of the issuer's keys, if there is an issuer.
 func (f *Follower) FetchKeys() {
-	if l := f.current().login; NamesKeys(l.config.Keys) {
+	if l := f.current().login; NamesKeys(l.keys) {
 		_, _ = l.open() // Authorize reports the error
 	}
 }
@@ -90,13 +112,13 @@ func (f *Follower) FetchKeys() {
 // Authorize decides about a client that has no open token.
 func (f *Follower) Authorize(ctx context.Context, r auth.Request) (handlers.Identity, error) {
 	switch l := f.current().login; {
-	case NamesKeys(l.config.Keys):
+	case NamesKeys(l.keys):
 		authorize, err := l.open()
 		if err != nil {
 			return handlers.Identity{}, err
 		}
 		return authorize(ctx, r)
-	case l.config.Keys == authAnyone || r.Resume:
+	case l.keys == authAnyone || r.Resume:
 		return handlers.Identity{}, nil
 	}
 	return handlers.Identity{}, wire.Errorf(

@@ -69,6 +69,9 @@ func TestKeysOutlastAChangeOfOtherRules(t *testing.T) {
 	f.FetchKeys()
 	set = set.With(wire.NewAccessRules(map[string]string{"trusted-proxies": "10.0.0.0/8,::1"}, ""))
 	f.FetchKeys()
+	if f.KeysProblem() == "" {
+		t.Error("a set without keys is not reported")
+	}
 	if len(f.Proxies()) != 2 || fetches.Load() != 1 {
 		t.Errorf("the proxies are %v, after %d fetches", f.Proxies(), fetches.Load())
 	}
