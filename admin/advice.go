@@ -34,6 +34,9 @@ func (st *Status) Advice() (out []string) {
 	if us := st.TimeJump.PendingUS; us != 0 && len(st.Cells) == 0 {
 		out = append(out, jumpAdvice(us, st.Cell))
 	}
+	if len(st.Nodes) == 1 && st.NodesMissing > 0 {
+		out = append(out, "this node expects others to join: to run it alone, baton settings set target-voters=1")
+	}
 	if st.ShortOfDisk {
 		out = append(
 			out,

@@ -205,7 +205,7 @@ func TestFirstStart(t *testing.T) {
 
 	out, stop = m.start(t, flags...)
 	nextField(t, out, "mgmt_addr")
-	m.expect(t, exitOK, "status --wait-healthy 60s --nodes 1")
+	m.expect(t, exitOK, "status --wait-healthy 60s --nodes 1", "target-voters=1")
 	m.expect(t, exitOK, "settings set target-voters=1")
 	m.expect(t, exitOK, "status --wait-healthy 60s")
 	stop()

@@ -116,7 +116,8 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration, node
 			return st, nil
 		case err == nil && st.Healthy:
 			last = fmt.Errorf(
-				"only %d of %d nodes have joined within %s: start the others, or expect fewer with --nodes",
+				"only %d of %d nodes have joined within %s: start the others, or expect fewer with --nodes; "+
+					"to run one node alone, use `baton settings set target-voters=1`",
 				len(st.Nodes),
 				expected,
 				limit,
