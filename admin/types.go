@@ -223,6 +223,8 @@ type SessionInfo struct {
 	StateVersion uint32 `json:"state_version"`
 	StateHash    string `json:"state_hash,omitempty"`
 	FailedWork   int    `json:"failed_work"` // see FailureInfo
+	// Sponsor is the user whose message has opened the session, unless that user is its opener.
+	Sponsor string `json:"sponsor,omitempty"`
 	// Clients lists the attached client instances. Only Client.Session sets it.
 	Clients []string `json:"clients,omitempty"`
 	// ClientIdentities holds the identity of each element of Clients.

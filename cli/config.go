@@ -24,7 +24,8 @@ var commandLineOnly = map[string]bool{
 	"baton import overwrite": true, "baton import ttl": true, "baton import shared": true, "baton import state-version": true,
 	"baton pki issue name": true, "baton pki renew name": true, "baton token create name": true,
 	"baton token create nodes": true, "baton status nodes": true, // BATON_NODES has addresses, for apps and the agent
-	"baton session close identity": true, "baton session close yes": true, "baton session list identity": true, "baton top users": true,
+	"baton session close identity": true, "baton session close yes": true, "baton session close by-messages": true,
+	"baton session list identity": true, "baton top users": true,
 	"baton token list kind": true, "baton token revoke kind": true,
 	"baton lock-out set":        true,
 	"baton leave dead":          true,

@@ -177,9 +177,8 @@ func newSessionDeleteCmd(con *console) *cobra.Command {
 
 func newSessionCloseCmd(con *console) *cobra.Command {
 	var (
-		cluster  clusterFlags
-		identity string
-		yes      bool
+		cluster clusterFlags
+		user    userClosing
 	)
 	cmd := &cobra.Command{
 		Use:     "close (ID | --identity USER --yes)",
@@ -187,19 +186,20 @@ func newSessionCloseCmd(con *console) *cobra.Command {
 		Long:    "Closes a session; its state is deleted. " + operatorHelp,
 		Example: "  baton session close cart-7\n  baton session close --identity eve --yes",
 		Args: func(cmd *cobra.Command, args []string) error {
-			if identity != "" {
+			if user.identity != "" {
 				return cobra.ExactArgs(0)(cmd, args)
 			}
 			return cobra.ExactArgs(1)(cmd, args)
 		},
 	}
 	cluster.addFlags(cmd)
-	cmd.Flags().Var((*nonEmpty)(&identity), "identity", "all sessions that this user has opened")
-	cmd.Flags().BoolVar(&yes, "yes", false, "with --identity: close them, instead of counting them")
+	cmd.Flags().Var((*nonEmpty)(&user.identity), "identity", "all sessions that this user has opened")
+	cmd.Flags().BoolVar(&user.byMessages, "by-messages", false, "with --identity: also those that the user's messages have opened")
+	cmd.Flags().BoolVar(&user.isConfirmed, "yes", false, "with --identity: close them, instead of counting them")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		return cluster.callAdmin(ctx, func(request context.Context, a *admin.Client) error {
-			if identity != "" {
-				return closeSessionsOfUser(ctx, con, a, cluster.timeout, identity, yes)
+			if user.identity != "" {
+				return user.run(ctx, con, a, cluster.timeout)
 			}
 			if err := a.CloseSession(request, admin.SessionAct{ID: args[0]}); err != nil {
 				return err

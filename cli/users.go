@@ -41,30 +41,38 @@ func printHeaviestUsers(ctx context.Context, con *console, a *admin.Client, time
 	return nil
 }
 
-// closeSessionsOfUser closes the sessions that a user has opened. It keeps the others that count for the user, also those
-// that the user's messages have opened, because such a session may be somebody else's inbox.
-func closeSessionsOfUser(
-	ctx context.Context,
-	con *console,
-	a *admin.Client,
-	timeout time.Duration,
-	identity string,
-	isConfirmed bool,
-) error {
+// userClosing holds the flags of "session close --identity".
+type userClosing struct {
+	identity string
+	// byMessages includes the sessions that the user's messages have opened. One of those may be somebody else's inbox.
+	byMessages  bool
+	isConfirmed bool
+}
+
+// run closes the sessions that the user has opened. It keeps those to which the user has only written.
+func (c userClosing) run(ctx context.Context, con *console, a *admin.Client, timeout time.Duration) error {
 	var ids []string
-	kept := 0
-	for s, err := range eachSession(ctx, a, timeout, admin.SessionFilter{Identity: identity}) {
+	var sponsored, written int
+	for s, err := range eachSession(ctx, a, timeout, admin.SessionFilter{Identity: c.identity}) {
 		switch {
 		case err != nil:
 			return err
-		case s.Identity == identity:
+		case s.Identity == c.identity, c.byMessages && s.Sponsor == c.identity:
 			ids = append(ids, s.ID)
+		case s.Sponsor == c.identity:
+			sponsored++
 		default:
-			kept++
+			written++
 		}
 	}
-	if !isConfirmed {
-		err := fmt.Errorf("%q has opened %d sessions: add --yes to delete them, with what others have stored there", identity, len(ids))
+	if sponsored > 0 {
+		con.logf("%d sessions that the user's messages have opened stay, because others may use them: --by-messages closes them", sponsored)
+	}
+	if written > 0 {
+		con.logf("%d sessions of others keep the user's data: `baton session list --identity` names them", written)
+	}
+	if !c.isConfirmed {
+		err := fmt.Errorf("%q has opened %d sessions: add --yes to delete them, with what others have stored there", c.identity, len(ids))
 		return usageError{err, "baton session close"}
 	}
 	closes, ctx := errgroup.WithContext(ctx)
@@ -84,9 +92,9 @@ func closeSessionsOfUser(
 	if err := closes.Wait(); err != nil {
 		return err
 	}
-	con.print(map[string]int{"closed": len(ids), "kept": kept}, func(w io.Writer) { fmt.Fprintf(w, "closed %d\n", len(ids)) })
-	if kept > 0 {
-		con.logf("the user has also stored data in %d other sessions: `baton session list --identity` names them", kept)
-	}
+	con.print(
+		map[string]int{"closed": len(ids), "kept": sponsored + written},
+		func(w io.Writer) { fmt.Fprintf(w, "closed %d\n", len(ids)) },
+	)
 	return nil
 }

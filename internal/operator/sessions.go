@@ -104,6 +104,7 @@ func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 		Incarnation:  s.Owner.GetIncarnation(),
 		Epoch:        s.Epoch,
 		Identity:     s.Identity,
+		Sponsor:      s.Sponsor,
 		Attached:     s.Attached,
 		Asleep:       s.Asleep,
 		TTLS:         int64(s.TTLUS / 1e6),
