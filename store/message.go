@@ -78,7 +78,7 @@ func enqueueMessage(tx *state.Tx, m *wire.Message) {
 // sendMessages enqueues the messages that a Write of the session s sends to other sessions. A message for a session of
 // another cell waits in the outgoing queue. A message for a session that does not exist goes back to s at once as
 // failed, unless the message asks to open its receiver.
-func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message, by payer) {
+func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message) {
 	for _, p := range sends {
 		m := &wire.Message{
 			From:        s.ID,
@@ -87,7 +87,7 @@ func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message, by paye
 			Method:      p.GetMethod(),
 			Payload:     p.GetPayload(),
 			Traceparent: p.GetTraceparent(),
-			User:        by.userOf(s, p),
+			User:        p.GetUser(),
 		}
 		if m.Open = proto.CloneOf(p.GetOpen()); m.Open != nil {
 			m.Open.StateVersion = s.StateVersion

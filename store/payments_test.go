@@ -129,38 +129,29 @@ func TestTicksLeaveTheOpenerAQuarter(t *testing.T) {
 	h.ok(causedBy("ada", h.ranCmd("s", "own", sized("reminder", 1000))))
 }
 
+// P9: what a guest's alarms store counts for her, however often they repeat.
 func TestWorkOfAGuestAtTheQuota(t *testing.T) {
 	h := newRoom(t)
-	run := func(id *wire.TimerID, everyUS uint64, change *wire.Change) *wire.Command {
-		set := &wire.TimerChange{Id: id, State: &wire.TimerState{EveryUs: everyUS}}
+	alarm, task := &wire.TimerChange{Id: &wire.TimerID{Name: "alarm"}}, &wire.TimerChange{Id: wire.TaskTimer("task", "")}
+	alarm.State = &wire.TimerState{EveryUs: second}
+	run := func(set *wire.TimerChange, change *wire.Change, next ...*wire.TimerChange) *wire.Command {
 		h.ok(h.hookCmd(func(w *wire.Write) { w.Timers = []*wire.TimerChange{set} }))
 		h.tick(second)
 		c := h.changeBy("eve", change)
-		c.GetWrite().Origin = fromTimer(h.s.Timer(h.s.Header("s"), id))
+		c.GetWrite().Origin, c.GetWrite().Timers = fromTimer(h.s.Timer(h.s.Header("s"), set.Id)), next
 		return c
 	}
-	alarm, task := &wire.TimerID{Name: "alarm"}, wire.TaskTimer("task", "")
-	h.ok(run(alarm, second, sized("repeated", 1000)))
-	h.wantBytes("eve", 0)
-	h.ok(run(task, 0, sized("result", 2*userQuota)))
-	full := h.usage("eve").Bytes
-	h.refuse(wire.Code_QUOTA_EXCEEDED, run(task, 0, sized("more", 1000)))
-	h.ok(run(alarm, 0, sized("sold", 1000)))
-	h.wantBytes("eve", full)
+	h.ok(run(alarm, sized("clock", 2*userQuota), alarm))
+	h.wantBytes("eve", 2*userQuota)
+	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, sized("more", 1000), alarm))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, run(task, sized("more", 1000)))
+	h.ok(run(alarm, sized("clock", 2*userQuota), alarm)) // it adds nothing
 
-	letter := run(alarm, second, sized("sent", 1000))
-	letter.GetWrite().Sends = []*wire.Message{opening("inbox", "")}
-	h.ok(causedBy("eve", letter))
-	if h.s.HasSession("inbox") {
-		t.Error("Eve's alarm has opened a session at the cost of another")
+	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, sized("large", 2*closingAllowance)))
+	for i := range userQuota / 2 / closingAllowance {
+		h.ok(run(alarm, sized(fmt.Sprint("sold", i), closingAllowance)))
 	}
-
-	h = newHarness(t) // with a lobby that no user has opened
-	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: userQuota}}))
-	h.openShared("s", "w1")
-	h.ok(run(alarm, second, sized("hers", 2*userQuota)))
-	h.ok(run(alarm, second, sized("excess", userQuota+1000)))
-	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, second, sized("more", 1000)))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, sized("more", closingAllowance)))
 }
 
 func TestMessagesCountForTheirUser(t *testing.T) {
@@ -182,7 +173,7 @@ func TestMessagesCountForTheirUser(t *testing.T) {
 	h.ok(letter(100)) // it may ask for a deletion
 }
 
-// The messages of ticks and of guests' alarms count for the opener.
+// The messages of ticks count for the opener.
 func TestMessagesLeaveTheirUserAQuarter(t *testing.T) {
 	h := newRoom(t)
 	h.open("archive", "w1")

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
@@ -23,6 +24,9 @@ const (
 	backgroundLimit eighths = 16
 	// replyLimit applies to Writes that store nothing, but have a reply, pushes or a few small messages.
 	replyLimit eighths = 17
+	// lastAlarmLimit applies to a guest's alarm that adds little and sets no further alarm. No other Write reaches it, so
+	// a bidder who fills her quota does not keep an auction from closing.
+	lastAlarmLimit eighths = 20
 )
 
 // of returns so many eighths of a caller's quota, in bytes.
@@ -59,52 +63,33 @@ type payer struct {
 	isOwn bool
 	// paysReplies is set if the guest also pays for the Write's reply and pushes.
 	paysReplies bool
-	// standsIn is set if the Write's messages count for the payer, because their user is full. Messages that are large or
-	// open a session never do.
-	standsIn bool
 }
 
 // choosePayer sets p.payer. The plan must have the Write's whole growth.
 func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 	user, timer := wire.DecodeCallerKey(c.GetUser()), c.GetTimer().GetId()
 	isAlarm := timer != nil && !timer.IsTask()
-	limit := callLimit
-	if timer != nil || c.GetDelivery() != nil || c.GetNode().GetReport() != nil {
-		limit = backgroundLimit
+	isLeave := len(c.GetMembers()) > 0 && c.GetMembers()[0].GetDelete()
+	p.payer = payer{limit: callLimit, isOwn: !isAlarm && c.GetDelivery() == nil}
+	if timer != nil || isLeave || c.GetDelivery() != nil || c.GetNode().GetReport() != nil {
+		p.payer.limit = backgroundLimit
 	}
 	switch {
 	case c.GetByOpener():
-		p.payer = payer{limit: limit, isOwn: !isAlarm && c.GetDelivery() == nil}
-		return
-	case !tx.CanPay(s, user):
+	case tx.CanPay(s, user):
+		opener := tx.OpenerAllowance(s)
+		lacksOpener := s.Identity == "" && !s.Sponsor.IsZero()
+		p.payer.guest = user
+		p.payer.paysReplies = lacksOpener || opener.Bytes+int64(max(0, p.replyBytes())) > hostingLimit.of(opener)
+	default:
 		p.payer = payer{limit: callLimit}
-		return
-	}
-	p.makeExact(tx, s)
-	opener := tx.OpenerAllowance(s)
-	lacksOpener := s.Identity == "" && !s.Sponsor.IsZero()
-	p.payer = payer{guest: user, limit: limit, isOwn: c.GetDelivery() == nil}
-	p.payer.paysReplies = lacksOpener || opener.Bytes+int64(max(0, p.replyBytes())) > hostingLimit.of(opener)
-	switch {
-	case p.fitsQuota(tx, s, c, p.grown):
-		if isAlarm && opener.Quota != nil && tx.Timer(s, timer).GetState().GetEveryUs() != 0 {
-			p.payer = payer{limit: callLimit}
-		}
-	case !isAlarm && !isCleanup(tx, s, c):
-	case lacksOpener:
-		p.payer = payer{guest: s.Sponsor, limit: backgroundLimit, paysReplies: true, standsIn: fitsClosingAllowance(tx, c)}
-	case opener.Quota != nil, int64(s.ImposedBytes) < callLimit.of(tx.Allowance(user)): // else nothing would bound the excess
-		p.payer = payer{limit: callLimit, standsIn: fitsClosingAllowance(tx, c)}
 	}
 }
 
-// isCleanup reports whether a Write is that of a leave hook, or of the hook for a message that has returned. The
-// session's other users depend on these hooks, as they do on its alarms.
-func isCleanup(tx *state.Tx, s *state.Session, c *wire.Write) bool {
-	if c.GetDelivery() != nil {
-		return tx.Inbox(s.ID, 0, 1)[0].GetFailure() != wire.Code_OK
-	}
-	return len(c.GetMembers()) > 0 && c.GetMembers()[0].GetDelete()
+// isLastAlarm reports whether a Write is that of an alarm, and sets no alarm.
+func isLastAlarm(c *wire.Write) bool {
+	setsAlarm := func(t *wire.TimerChange) bool { return !t.GetCancel() && !t.GetId().IsTask() && !t.GetId().IsStream() }
+	return c.GetTimer() != nil && !c.GetTimer().GetId().IsTask() && !slices.ContainsFunc(c.GetTimers(), setsAlarm)
 }
 
 // replyBytes returns the part of the planned growth that is due to replies, pushes and their bookkeeping.
@@ -136,6 +121,9 @@ func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, gro
 	if isEnding || p.stored <= 0 && sendsLittle {
 		limit = replyLimit
 	}
+	if isGuest && bytes <= closingAllowance && isLastAlarm(c) {
+		limit = lastAlarmLimit
+	}
 	a := tx.Allowance(p.payer.guest)
 	if !isGuest {
 		a = tx.OpenerAllowance(s)
@@ -154,14 +142,6 @@ func fitsDelivery(a state.Allowance, bytes int, m *wire.Message) bool {
 // fitsTokenQuota is like fitsQuota, for the API token that has opened the session.
 func (p *writePlan) fitsTokenQuota(tx *state.Tx, s *state.Session, grown int) bool {
 	return grown <= p.unread || fitsLimit(tx.Allowance(s.TokenKey()), grown-p.unread, callLimit)
-}
-
-// userOf returns the encoded key of the caller for whom a message of the Write counts.
-func (p payer) userOf(s *state.Session, m *wire.Message) []byte {
-	if p.standsIn {
-		return cmp.Or(p.guest, s.Opener()).Encode()
-	}
-	return m.GetUser()
 }
 
 // charge books an applied Write, which has added so many bytes to Session.StoredBytes.

@@ -267,7 +267,7 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 // apply makes the changes that planWrite has planned for the Write c, and sends the Write's messages and pushes.
 func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
 	stored, unread := s.StoredBytes(), s.OpenerUnreadBytes()
-	sendMessages(tx, s, c.GetSends(), p.payer)
+	sendMessages(tx, s, c.GetSends())
 	for _, change := range p.changes {
 		tx.ChangeKey(s, change)
 	}

@@ -121,13 +121,13 @@ func (tx *Tx) ChargeGuest(s *Session, guest wire.CallerKey, grown int, isOwn boo
 // bytes count in Usage.OwnBytes. If the session has shrunk, the opener is refunded first, and then the largest payers.
 func (tx *Tx) ChargeOpener(s *Session, grown int, isOwn bool) {
 	if !isOwn {
-		s.ImposedBytes += grown
+		s.imposedBytes += grown
 	}
-	if s.ImposedBytes == 0 && s.paidBytes == 0 {
+	if s.imposedBytes == 0 && s.paidBytes == 0 {
 		return
 	}
 	rest := s.StoredBytes() - s.paidBytes
-	s.ImposedBytes = max(0, min(s.ImposedBytes, rest))
+	s.imposedBytes = max(0, min(s.imposedBytes, rest))
 	tx.refundLargest(s, min(-grown, -rest))
 }
 

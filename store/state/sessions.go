@@ -134,8 +134,8 @@ type Session struct {
 	unreadBytes           int // the size of the lists of streams
 	// payers counts the session's payments. paidBytes and paidUnreadBytes are their totals.
 	payers, paidBytes, paidUnreadBytes int
-	// ImposedBytes is the part of StoredBytes that counts for the opener, but not in Usage.OwnBytes.
-	ImposedBytes int
+	// imposedBytes is the part of StoredBytes that counts for the opener, but not in Usage.OwnBytes.
+	imposedBytes int
 }
 
 // Attachment records that a client instance is attached. The owner numbers the attachments of its epoch in rising order (S7).
@@ -177,7 +177,7 @@ func (s *Session) code(c *table.Coder) {
 	s.Pushes.code(c)
 	table.List(c, &s.collections, func(l *collection, c *table.Coder) { l.code(c, s.ID) })
 	codeExpulsions(c, &s.Expulsions)
-	for _, p := range [...]*int{&s.listingBytes, &s.parked, &s.unreadBytes, &s.payers, &s.paidBytes, &s.paidUnreadBytes, &s.ImposedBytes} {
+	for _, p := range [...]*int{&s.listingBytes, &s.parked, &s.unreadBytes, &s.payers, &s.paidBytes, &s.paidUnreadBytes, &s.imposedBytes} {
 		table.Number(c, p)
 	}
 	table.Number(c, &s.Sponsor.Kind)

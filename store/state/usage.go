@@ -87,7 +87,7 @@ func (s *Session) openerUsage() Usage {
 	return Usage{
 		Sessions:    one(s.Sponsor.IsZero()),
 		Bytes:       int64(max(0, s.Bytes()-s.unreadBytes-s.paidBytes)),
-		OwnBytes:    int64(max(0, s.StoredBytes()-s.paidBytes-s.ImposedBytes)),
+		OwnBytes:    int64(max(0, s.StoredBytes()-s.paidBytes-s.imposedBytes)),
 		UnreadBytes: s.OpenerUnreadBytes(),
 	}
 }
