@@ -54,6 +54,17 @@ func timerGrowth(edits []timerEdit) (count, bytes int) {
 	return count, bytes
 }
 
+// mayAddTimers reports whether a Write may add so many timers. The last quarter of a shared session's timers is kept for its
+// opener, for back ends, and for guests who have few (P9).
+func mayAddTimers(tx *state.Tx, s *state.Session, c *wire.Write, added int) bool {
+	const few = 2 // a stream and its task
+	total := s.Timers() + added
+	if total <= wire.AlarmsMax/4*3 || total > wire.AlarmsMax || !s.Shared || len(c.GetUser()) == 0 {
+		return total <= wire.AlarmsMax
+	}
+	return tx.CountTimersOf(s, wire.DecodeCallerKey(c.GetUser()))+added <= few
+}
+
 // recordsFailureOnly reports whether the Write c does nothing but note in a timer that the timer's handler has failed.
 // The parameter grown is the number of bytes that c adds to the session's timers. Such a note must never be refused for
 // lack of space, so the caller does not count those bytes. The note usually fits the bytes that each timer has free of

@@ -167,7 +167,7 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 		}
 	}
 	timers, bytes := timerGrowth(p.timers)
-	if timers > 0 && s.Timers()+timers > wire.AlarmsMax {
+	if timers > 0 && !mayAddTimers(tx, s, c, timers) {
 		return p, wire.Code_TOO_MANY
 	}
 	if !recordsFailureOnly(c, bytes) {

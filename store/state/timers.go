@@ -84,6 +84,14 @@ func (r *Reader) Timer(s *Session, id *wire.TimerID) *wire.Timer {
 	return timers.In(&s.Rows).Get(r, timerKey(table.NewKey(), id))
 }
 
+// CountTimersOf returns the number of a session's timers that count for a user.
+func (r *Reader) CountTimersOf(s *Session, user wire.CallerKey) (n int) {
+	for t := range timers.In(&s.Rows).All(r) {
+		n += int(one(t.Caller() == user))
+	}
+	return n
+}
+
 // ReplaceTimer sets the session's timer with the given id to t, or deletes that timer if t is nil. It updates the
 // session's counts of timers and its first due time.
 func (tx *Tx) ReplaceTimer(s *Session, id *wire.TimerID, t *wire.Timer) {

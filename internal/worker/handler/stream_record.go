@@ -18,6 +18,9 @@ const (
 	recordsPerSessionMax = wire.StreamsPerSessionMax + wire.StreamsPerSessionMax/2
 )
 
+// fewStreams is how many streams a member can get from the last quarter of a session's streams (P9).
+const fewStreams = 2
+
 // EndGaveWay is the end of a stream that was closed for a new stream.
 var EndGaveWay = &wire.StreamEnd{
 	Reason:  wire.StreamEnd_REASON_LOST,
@@ -108,7 +111,7 @@ func checkStreamLimits(records []*wire.Timer, member string, absent []string) (g
 		)
 	case len(ownLive) >= wire.StreamsPerMemberMax:
 		candidates = ownLive
-	case len(live) >= wire.StreamsPerSessionMax:
+	case len(live) >= wire.StreamsPerSessionMax, len(live) >= wire.StreamsPerSessionMax/4*3 && len(ownLive) >= fewStreams:
 		candidates = live
 	default:
 		return "", nil
@@ -120,7 +123,7 @@ func checkStreamLimits(records []*wire.Timer, member string, absent []string) (g
 	}
 	return "", wire.Errorf(
 		wire.Code_TOO_MANY,
-		"a member has at most %d streams, and a session %d: close one first",
+		"a member has at most %d streams, and fewer when the session is near its %d: close one first",
 		wire.StreamsPerMemberMax,
 		wire.StreamsPerSessionMax,
 	)
