@@ -82,6 +82,9 @@ func (st *Status) Advice() (out []string) {
 				fmt.Sprintf("the certificate of %s ends on %s: baton pki renew", n.Name, n.CertificateEnd.Format(time.DateOnly)),
 			)
 		}
+		if n.QuotaWait != "" {
+			out = append(out, n.QuotaWait+": baton top --users")
+		}
 		if n.TaskQueue > 0 {
 			out = append(out, fmt.Sprintf("tasks of %d sessions wait for their turn on %s: more memory runs more", n.TaskQueue, n.Name))
 		}

@@ -45,10 +45,11 @@ type KeySize struct {
 // AlarmInfo describes an alarm of a session.
 type AlarmInfo struct {
 	Name     string `json:"name"`
-	DueInUS  int64  `json:"due_in_us"` // in log time; negative if it is overdue
-	EveryUS  uint64 `json:"every_us"`  // 0: it does not recur
-	Bytes    int    `json:"bytes"`     // of the payload
-	Failures uint32 `json:"failures"`  // consecutive failed runs of its handler
+	DueInUS  int64  `json:"due_in_us"`      // in log time; negative if it is overdue
+	EveryUS  uint64 `json:"every_us"`       // 0: it does not recur
+	Bytes    int    `json:"bytes"`          // of the payload
+	Failures uint32 `json:"failures"`       // consecutive failed runs of its handler
+	User     string `json:"user,omitempty"` // for whose quota it counts
 }
 
 // The values of TaskInfo.State.

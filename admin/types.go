@@ -136,6 +136,8 @@ type NodeStatus struct {
 	Faults      []Fault `json:"faults"` // why it cannot do its work although it responds
 	// TaskQueue is the number of the node's sessions in which a due task waits for its turn.
 	TaskQueue int `json:"task_queue,omitempty"`
+	// QuotaWait describes the latest work that has waited for a quota on the node, within the last minute.
+	QuotaWait string `json:"quota_wait,omitempty"`
 	// SetAside holds the directories in which the node has kept damaged files, or a database that most voters have disagreed with.
 	SetAside     []string   `json:"set_aside,omitempty"`
 	Endpoint     Endpoint   `json:"endpoint"`

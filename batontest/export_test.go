@@ -53,3 +53,11 @@ func (c *Cluster) DiscardFailures(session string) {
 		c.must("discard a failure", err)
 	}
 }
+
+// QuotaWaits returns what the nodes report about work that waits for a quota.
+func (c *Cluster) QuotaWaits() (text string) {
+	for i := range nodeCount {
+		text += c.world.Node(i).Worker.QuotaWait()
+	}
+	return text
+}

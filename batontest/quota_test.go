@@ -2,6 +2,7 @@ package batontest_test
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -89,6 +90,38 @@ func TestSessionsOfOneUserTakeTurnsWithMessages(t *testing.T) {
 		c.AdvanceWithPolls(time.Minute)
 		if n := begun.Load(); n != letters {
 			t.Errorf("%d handlers have run, want %d", n, letters)
+		}
+	})
+}
+
+func TestAlarmsInManyRoomsShareTheQuotaOfTheirUser(t *testing.T) {
+	const quota = 50_000
+	remind := baton.Method[none, none]("remind")
+	newMux := func() *handlers.Mux {
+		mux := handlers.NewMux()
+		set := func(tx *handlers.Tx) error { return tx.SetAlarm("remind", time.Now().Add(time.Second), nil) }
+		handlers.Handle(mux, remind, func(tx *handlers.Tx, _ none) (none, error) { return none{}, set(tx) })
+		mux.OnAlarm(func(tx *handlers.Tx, _ string, _ []byte) error {
+			if err := tx.Put(time.Now().String(), make([]byte, 5000)); err != nil {
+				return err
+			}
+			return set(tx)
+		})
+		return mux
+	}
+	batontest.Run(t, newMux, func(t *testing.T, c *batontest.Cluster) {
+		c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: quota}}}})
+		for i := range 4 {
+			batontest.Call(c.Join("eve", c.Open(fmt.Sprint("host", i), baton.OpenOptions{Shared: true})), remind, none{})
+		}
+		c.Advance(30 * time.Second)
+		c.Log().View(func(st *store.Reader) {
+			if used := st.RowBytes(); used > 3*quota {
+				t.Errorf("the rooms have %d bytes", used)
+			}
+		})
+		if got := c.QuotaWaits(); !strings.Contains(got, `"eve"`) {
+			t.Errorf("the nodes report %q", got)
 		}
 	})
 }

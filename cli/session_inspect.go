@@ -256,6 +256,9 @@ func printSessionContents(w io.Writer, c admin.SessionContents) {
 		if a.EveryUS != 0 {
 			fmt.Fprintf(w, ", every %s", formatMicros(a.EveryUS))
 		}
+		if a.User != "" {
+			fmt.Fprintf(w, ", counts for %q", a.User)
+		}
 		fmt.Fprintf(w, ", failures %d\n", a.Failures)
 	}
 	for _, t := range c.Tasks {

@@ -48,9 +48,14 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 			c.Tasks = append(c.Tasks, taskInfo(a, nowUS, nodeName))
 		case a.KeepsFailure() && progress.GetEveryUs() == 0: // it is never due
 		default:
+			user := ""
+			if caller := a.Caller(); caller.Kind == wire.CallerUser {
+				user = caller.Name
+			}
 			c.Alarms = append(c.Alarms, admin.AlarmInfo{
 				Name:     id.Label(),
 				DueInUS:  int64(a.GetDueUs()) - int64(nowUS),
+				User:     user,
 				EveryUS:  progress.GetEveryUs(),
 				Bytes:    len(a.GetPayload()),
 				Failures: progress.GetFailures(),

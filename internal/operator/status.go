@@ -35,6 +35,8 @@ type LocalStatus struct {
 	Bottlenecks []string `json:"bottlenecks,omitempty"`
 	// TaskQueue is the number of the node's sessions in which a due task waits for its turn.
 	TaskQueue int `json:"task_queue,omitempty"`
+	// QuotaWait describes the latest work that has waited for a quota on the node, within the last minute.
+	QuotaWait string `json:"quota_wait,omitempty"`
 	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
 	MissingHandlers []string `json:"missing_handlers,omitempty"`
 	// MissingInBuild describes the handlers for which work waits, and which the node's own build lacks.
@@ -130,6 +132,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 			ns.DifferingSettings, ns.IgnoresAuth = l.DifferingSettings, l.IgnoresAuth
 			ns.KeysProblem = l.KeysProblem
 			ns.TaskQueue = l.TaskQueue
+			ns.QuotaWait = l.QuotaWait
 			ns.Conns, ns.CertificateEnd, ns.ClockAheadUS = l.Conns, l.CertEnd, l.ClockUS
 			out.Nodes = append(out.Nodes, ns)
 		}

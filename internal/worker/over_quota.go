@@ -1,8 +1,10 @@
 package worker
 
 import (
+	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -51,9 +53,40 @@ func (b *batch) checkOverQuota(r *request, now time.Duration) error {
 	return errOverQuota
 }
 
-// noteOverQuota starts a pause if the log's refusal of a request has cost an app its memory. s.mu is held.
+// noteOverQuota records that the log has refused a request, and starts a pause if that has cost an app its memory. s.mu is held.
 func (b *batch) noteOverQuota(r *request, code wire.Code) {
-	if user := b.userOf(r); code == wire.Code_QUOTA_EXCEEDED && r.usesMemory && !user.IsZero() {
+	if code != wire.Code_QUOTA_EXCEEDED {
+		return
+	}
+	user := b.userOf(r)
+	if r.report != nil || slices.Contains(r.policy.noSpaceCodes, code) {
+		b.noteQuotaWait(user)
+	}
+	if r.usesMemory && !user.IsZero() {
 		b.s.overQuota = b.s.overQuota.with(userWork{user, r.origin}, b.s.w.cfg.Clock.Now())
 	}
+}
+
+// quotaWait is the latest refusal after which work waits for a quota.
+type quotaWait struct {
+	text string
+	at   time.Duration // on the worker's clock
+}
+
+func (b *batch) noteQuotaWait(user wire.CallerKey) {
+	payer := "its opener"
+	if user.Kind == wire.CallerUser {
+		payer = strconv.Quote(user.Name)
+	}
+	text := fmt.Sprintf("work in session %q waits for the quota of %s, or of the session's API token", b.s.id, payer)
+	b.s.w.quotaWait.Store(&quotaWait{text, b.s.w.cfg.Clock.Now()})
+}
+
+// QuotaWait describes an alarm, a task or a hook that a quota has refused within the last pause between retries. It returns
+// "" if there is none.
+func (w *Worker) QuotaWait() string {
+	if wait := w.quotaWait.Load(); wait != nil && w.cfg.Clock.Now()-wait.at <= workRetryMax+workRetry {
+		return wait.text
+	}
+	return ""
 }
