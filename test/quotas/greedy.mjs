@@ -1,5 +1,4 @@
 // Twenty accounts take all that they can from a small node, in their own sessions and in one lobby.
-import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { BatonError } from '../../sdk/typescript/dist/client.js'
@@ -59,7 +58,7 @@ class Account {
 const readFirst = iterable => iterable[Symbol.asyncIterator]().next()
 
 async function store(account) {
-  await account.try(account.lobby.call('setAlarms', { count: 20, everyMs: 1000, input: 100_000 })) // the host pays
+  await account.try(account.lobby.call('setAlarms', { count: 20, everyMs: 1000, input: 100_000 }))
   const own = account.openRoom()
   await Promise.all([own, account.lobby].map(room => account.exhaust(largeBytes, bytes => room.call('append', bytes))))
 }
@@ -120,9 +119,9 @@ async function withstand(site, attacks) {
     ),
   )
   await Promise.race([Promise.all(running), sleep(headStartMs)])
+  while (!Object.values(tallies).every(tally => tally.granted > 0)) await sleep(100)
   console.log(tallies)
   await Promise.all(['newcomer', 'host'].map(user => expectService(site, user)))
-  for (const [name, tally] of Object.entries(tallies)) assert.ok(tally.granted > 0, `the attack ${name} has not begun`)
 }
 
 const attacks = [store, follow, tasks, messages, streams]
