@@ -46,8 +46,8 @@ type batch struct {
 	// listBytes is the total size of the batch's replies to calls from nodes. The batch ends when it exceeds
 	// listReplyBytes.
 	listBytes int
-	// releaseAttempt, if set, frees the memory for the attempt of a task that the batch is about to begin.
-	releaseAttempt func()
+	// attempt, if set, is the memory for the attempt of a task that the batch is about to begin.
+	attempt *attemptMemory
 
 	interrupt   chan struct{} // closed when a move has waited too long for the running handler
 	interrupted bool

@@ -94,9 +94,9 @@ func (q *taskQueue) findFirst() (first *taskShare) {
 	return first
 }
 
-// acquire takes memory for an attempt, and returns the function that releases it. If the attempt must wait, acquire
+// acquire takes memory for an attempt. If the attempt must wait, acquire
 // returns nil, and the session is woken when its turn has come.
-func (q *taskQueue) acquire(session string, user wire.CallerKey, bytes int) (release func()) {
+func (q *taskQueue) acquire(session string, user wire.CallerKey, bytes int) *attemptMemory {
 	bytes = min(bytes, q.limit/4) // so that the largest attempt can run on the smallest node
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -116,12 +116,35 @@ func (q *taskQueue) acquire(session string, user wire.CallerKey, bytes int) (rel
 		return nil
 	}
 	q.charge(s, bytes)
-	return func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.charge(s, -bytes)
-		q.dispatch()
+	return &attemptMemory{q: q, share: s, bytes: bytes}
+}
+
+// attemptMemory is what one attempt has of its user's share. The queue's mutex guards it.
+type attemptMemory struct {
+	q       *taskQueue
+	share   *taskShare // nil after the release
+	bytes   int
+	largest int // of the attempt's reports and calls
+}
+
+// notePayload counts the attempt's largest payload, because it may hold one at any time. That cannot be refused, so it
+// counts only in the user's share, and takes nothing from light users.
+func (m *attemptMemory) notePayload(bytes int) {
+	m.q.mu.Lock()
+	defer m.q.mu.Unlock()
+	if m.share != nil && bytes > m.largest {
+		m.share.used += bytes - m.largest
+		m.largest = bytes
 	}
+}
+
+func (m *attemptMemory) release() {
+	m.q.mu.Lock()
+	defer m.q.mu.Unlock()
+	m.share.used -= m.largest
+	m.q.charge(m.share, -m.bytes)
+	m.share = nil
+	m.q.dispatch()
 }
 
 // charge adds bytes to a share, and deletes the share if it is unused then. q.mu is held.

@@ -26,11 +26,11 @@ func newSmallTaskQueue() *smallTaskQueue {
 // fill begins attempts until one must wait.
 func (q *smallTaskQueue) fill(session, user string, bytes int) (releases []func()) {
 	for {
-		release := q.acquire(session, wire.UserKey(user), bytes)
-		if release == nil {
+		m := q.acquire(session, wire.UserKey(user), bytes)
+		if m == nil {
 			return releases
 		}
-		releases = append(releases, release)
+		releases = append(releases, m.release)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestUnusedTurnOfATaskPassesOn(t *testing.T) {
 		q.expectWoken(t, "closed")
 		q.forget("closed")
 		q.expectWoken(t, "last", "closed")
-		running[0] = q.acquire("last", wire.UserKey("ada"), attemptBytes)
+		running[0] = q.acquire("last", wire.UserKey("ada"), attemptBytes).release
 		for _, release := range running {
 			release()
 		}
@@ -100,4 +100,15 @@ func TestUnusedTurnOfATaskPassesOn(t *testing.T) {
 			t.Errorf("the empty queue has %d bytes, the shares %v and the sessions %v", q.used, q.shares, q.sessions)
 		}
 	})
+}
+
+func TestLargeOutputsDelayOnlyTheirUsersTasks(t *testing.T) {
+	q := newSmallTaskQueue()
+	m := q.acquire("eve", wire.UserKey("eve"), attemptBytes)
+	m.notePayload(1 << 20)
+	if eve, ada := q.fill("eve", "eve", attemptBytes), q.fill("ada", "ada", attemptBytes); len(eve) != 0 || len(ada) != 32 {
+		t.Errorf("Eve begins %d more attempts, and Ada %d", len(eve), len(ada))
+	}
+	m.release()
+	q.expectWoken(t, "eve")
 }

@@ -74,6 +74,7 @@ type TaskAttempt struct {
 	IsWorkflow         bool             // an earlier attempt has begun a step or a wait, or may have
 	MayHaveSteps       bool             // the task counts as a workflow if this attempt is lost
 	Hold               *wire.FailedWork // why the task is held, or nil
+	NotePayload        func(bytes int)  // if set, counts a large report or call as the attempt's memory
 }
 
 // Fence returns the fencing token and the idempotency key that the attempt passes to other systems. All attempts of a

@@ -102,7 +102,7 @@ func (a *Attempt) Call(ctx context.Context, method string, payload []byte) ([]by
 	both, cancel := context.WithCancel(a) // the attempt's context has the trace
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	reply, err := a.reporter.cfg.Call(both, a.Session, wire.TaskCallMethod, call)
+	reply, err := a.reporter.call(both, wire.TaskCallMethod, call)
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil { // ctx may have ended by its deadline
 		return nil, wire.AsError(err).WithCause(ctx.Err())
 	}
@@ -316,7 +316,7 @@ func (r *reporter) send(report *wire.TaskReport) (receipt []byte, _ error) {
 	payload, err := proto.Marshal(report)
 	report.Pushes, report.StreamSends = nil, nil // frees them during the wait
 	for err == nil && r.ctx.Err() == nil {
-		receipt, err = r.cfg.Call(r.ctx, r.info.Session, wire.TaskReportMethod, payload)
+		receipt, err = r.call(r.ctx, wire.TaskReportMethod, payload)
 		switch code := wire.CodeOf(err); {
 		case code == wire.Code_OK, code == wire.Code_STATE_TOO_LARGE, code == wire.Code_TOO_MANY_ITEMS:
 			return receipt, err
@@ -326,6 +326,14 @@ func (r *reporter) send(report *wire.TaskReport) (receipt []byte, _ error) {
 	}
 	r.cancel(err)
 	return nil, context.Cause(r.ctx)
+}
+
+// call runs a built-in method on the task's session.
+func (r *reporter) call(ctx context.Context, method string, payload []byte) ([]byte, error) {
+	if len(payload) > attemptBacklogLow && r.info.NotePayload != nil {
+		r.info.NotePayload(len(payload))
+	}
+	return r.cfg.Call(ctx, r.info.Session, method, payload)
 }
 
 // isLackOfSpace reports whether a call was refused, without an effect, because of a quota, a storage limit or overload.
