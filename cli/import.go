@@ -107,6 +107,13 @@ func (c *sessionImport) run(ctx context.Context, file string) error {
 	if input.IsPartial {
 		c.con.logf("warning: the input is not a whole export: its last line is missing, or has another count")
 	}
+	if input.NotForApps != 0 {
+		c.con.logf(`warning: only handlers in Go can read all of line %d: an app needs keys that begin with "baton.app/", `+
+			`collections that begin with "app:", and values in "json"`, input.NotForApps)
+	}
+	if c.imported > 0 && ctx.Err() == nil {
+		warnOfFullQuotas(ctx, c.con, a)
+	}
 	if len(c.failures) > 0 { // in one message, because --json prints only that
 		err = &baton.Error{Code: baton.CodeOf(c.failures[0]), Message: errors.Join(c.failures...).Error()}
 	}

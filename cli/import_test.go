@@ -112,7 +112,7 @@ func TestImport(t *testing.T) {
 		rig.Must(t, s.resume(t, s.machine["BATON_PKI"], first.ID, first.Secret))
 		changed := strings.Replace(line, "first", "second", 1)
 		s.machine["BATON_OVERWRITE"] = "true" // only the command line may ask for that
-		s.importText(t, changed, exitOK, options, "skipped 1")
+		s.importText(t, changed, exitOK, options, "skipped 1", "only handlers in Go can read all of line 1")
 		s.expect(t, exitOK, "export --session row", "first", `"ttl_s":-1,"shared":false`, `"collection":"l","key":"5"`)
 		s.importText(t, changed, exitOK, "--overwrite --ttl 1h --shared --state-version 0")
 		s.expect(t, exitOK, "export --session row", "second", `"ttl_s":3600,"shared":true`)
@@ -122,6 +122,12 @@ func TestImport(t *testing.T) {
 			`{"id":"large","data":[{"kind":"key","key":"a","text":%[1]q},{"kind":"key","key":"b","text":%[1]q}]}`
 		s.importText(t, fmt.Sprintf(lines, strings.Repeat("x", 600<<10)), exitRefused, options, "line 2: ", "imported 1 of 2")
 		s.expect(t, exitRefused, "session get large a", "unknown_session")
+	})
+	t.Run("a quota only warns", func(t *testing.T) {
+		s.expect(t, exitOK, "settings set identity-bytes=1MiB --force")
+		const line = `{"id":"room","identity":"eve","data":[{"kind":"key","key":"a","text":%[1]q},` +
+			`{"kind":"map","collection":"m","key":"a","text":%[1]q}]}`
+		s.importText(t, fmt.Sprintf(line, strings.Repeat("x", 600<<10)), exitOK, options, `user "eve" has 1.2 MiB`)
 	})
 	t.Run("alarms keep their times", func(t *testing.T) {
 		due := time.Now().Add(48 * time.Hour)

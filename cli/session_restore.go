@@ -160,6 +160,9 @@ func (c *sessionRestore) restoreAll(ctx context.Context, a *admin.Client, extrac
 	if isPrefix {
 		c.con.logf("%s %d of %d sessions, %s", c.verb(), restored, sessions, formatSize(bytes))
 	}
+	if restored > 0 && !c.options.DryRun {
+		warnOfFullQuotas(ctx, c.con, a)
+	}
 	return refusal
 }
 

@@ -15,16 +15,15 @@ import (
 // closesAtOnce bounds the requests in flight of "session close --identity".
 const closesAtOnce = 16
 
-// printHeaviestUsers prints the users who store the most bytes. The timeout applies to each request.
-func printHeaviestUsers(ctx context.Context, con *console, a *admin.Client, timeout time.Duration, limit int) error {
-	var heaviest []admin.UserUsage
+// findHeaviestUsers returns the users who store the most bytes. The timeout applies to each request.
+func findHeaviestUsers(ctx context.Context, a *admin.Client, timeout time.Duration, limit int) (heaviest []admin.UserUsage, _ error) {
 	var req admin.UsersRequest
 	for {
 		request, cancel := context.WithTimeout(ctx, timeout)
 		page, err := a.Users(request, req)
 		cancel()
 		if err != nil {
-			return err
+			return nil, err
 		}
 		for _, u := range page {
 			heaviest = insertByBytes(heaviest, u, func(u admin.UserUsage) uint64 { return u.Bytes })
@@ -32,8 +31,36 @@ func printHeaviestUsers(ctx context.Context, con *console, a *admin.Client, time
 			req.After = u.Identity
 		}
 		if len(page) < admin.UsersPage {
-			break
+			return heaviest, nil
 		}
+	}
+}
+
+// warnOfFullQuotas names the heaviest users who are above their quota. A session that was restored or imported counts
+// wholly for its opener, also with what others had added.
+func warnOfFullQuotas(ctx context.Context, con *console, a *admin.Client) {
+	const namedMax = 10
+	request, cancel := context.WithTimeout(ctx, defaultTimeout)
+	defer cancel()
+	limits, err := a.Limits(request)
+	var heaviest []admin.UserUsage
+	if limits.Identity.Bytes != 0 {
+		heaviest, err = findHeaviestUsers(ctx, a, defaultTimeout, namedMax)
+	}
+	if err != nil {
+		con.logf("warning: cannot check the users' quotas: %v", err)
+	}
+	for _, u := range heaviest {
+		if u.Bytes > limits.Identity.Bytes {
+			con.logf("warning: user %q has %s, which is above the quota: raise the setting identity-bytes", u.Identity, formatSize(u.Bytes))
+		}
+	}
+}
+
+func printHeaviestUsers(ctx context.Context, con *console, a *admin.Client, timeout time.Duration, limit int) error {
+	heaviest, err := findHeaviestUsers(ctx, a, timeout, limit)
+	if err != nil {
+		return err
 	}
 	printList(con, heaviest, printTable, "USER SESSIONS BYTES", func(u admin.UserUsage) []string {
 		return []string{formatName(u.Identity), formatInt(u.Sessions), formatSize(u.Bytes)}

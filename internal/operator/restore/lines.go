@@ -33,8 +33,10 @@ type Defaults struct {
 // Input describes what ReadLines has read.
 type Input struct {
 	Sessions   int
-	FailedWork int  // tasks, and alarms without a time
-	LeftOut    int  // streams and undelivered messages
+	FailedWork int // tasks, and alarms without a time
+	LeftOut    int // streams and undelivered messages
+	// NotForApps is the first line that no export has written, and that has a value which an app could not read; or 0.
+	NotForApps int
 	IsPartial  bool // the lines come from exports, but not as many as the last lines of those exports say
 }
 
@@ -53,7 +55,7 @@ func ReadLines(r io.Reader, defaults Defaults, progress func(sessions int)) (*Ex
 		return nil, p.input, err
 	}
 	if err = p.findRepeatedIDs(x); err == nil && len(p.bad) > 0 {
-		err = wire.Errorf(wire.Code_BAD_REQUEST, "nothing was imported:\n%s", strings.Join(p.bad, "\n"))
+		err = wire.Errorf(wire.Code_BAD_REQUEST, "nothing was imported\n%s", strings.Join(p.bad, "\n"))
 	}
 	if err != nil {
 		x.Close()
@@ -70,8 +72,9 @@ type parser struct {
 	defaults Defaults
 	pages    *collector
 
-	input Input
-	bad   []string // the errors of lines
+	suitsApp bool // all values of the present line do
+	input    Input
+	bad      []string // the errors of lines
 	// exported counts the lines of sessions that ExportAll has written. announced is the sum in its last lines.
 	exported, announced int
 }
@@ -106,6 +109,7 @@ func (p *parser) readAll(progress func(sessions int)) error {
 func (p *parser) readObject(line int) error {
 	s := &indexEntry{Session: Session{Line: line}, Pages: span{From: p.pages.into.spool.size}}
 	p.pages.current = s
+	p.suitsApp = true
 	var own Defaults
 	var consistent *bool
 	var complete bool
@@ -139,6 +143,8 @@ func (p *parser) readObject(line int) error {
 		return nil
 	case consistent != nil && p.in.line == line:
 		p.exported++
+	case consistent == nil && !p.suitsApp:
+		p.input.NotForApps = cmp.Or(p.input.NotForApps, line)
 	}
 	if err := cmp.Or(wire.CheckSessionID(s.ID), s.setOptions(own, p.defaults)); err != nil {
 		return err
@@ -176,6 +182,7 @@ func (p *parser) readData() error {
 		if err := p.decode(v); err != nil {
 			return err
 		}
+		p.suitsApp = p.suitsApp && v.suitsApp()
 		if err := values.add(v); err != nil {
 			return err
 		}

@@ -67,6 +67,14 @@ func (v *value) prepare() error {
 	return nil
 }
 
+// suitsApp reports whether an app would find the value, and could read it.
+func (v *value) suitsApp() bool {
+	if v.Collection == "" {
+		return v.Kind == kindListing || strings.HasPrefix(v.Key, wire.ReservedPrefix)
+	}
+	return strings.HasPrefix(v.Collection, wire.AppCollectionPrefix) && (v.JSON != nil || v.Base64 != nil || v.Kind == kindEmptyList)
+}
+
 // compare orders values as the pages of a restore need them.
 func (v *value) compare(other *value) int {
 	return cmp.Or(
