@@ -80,7 +80,7 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	s.FirstEpoch, s.Recovery, s.Change = s.Epoch, currentRecovery(tx), tx.Position()
 	tx.AddSession(s)
 	if !s.Sponsor.IsZero() {
-		tx.ChargeGuest(s, s.Sponsor, s.Bytes(), false)
+		tx.ChargeGuest(s, s.Sponsor, s.Bytes(), 0, false)
 	}
 	tx.Emit(Event{Kind: EventSession, Session: s.ID})
 	return wire.Code_OK

@@ -108,11 +108,15 @@ func TestRepliesOfGuestsCannotFillTheOpener(t *testing.T) {
 	h.ok(h.changeBy("eve", sized("eve", userQuota)))
 	h.ok(call(1, 100))
 	h.wantBytes("eve", userQuota)
-	h.ok(h.changeBy("ada", sized("ada", userQuota*7/10)))
 	before := h.usage("ada").Bytes
-	h.ok(call(2, userQuota*9/10))
-	h.wantBytes("ada", before)
-	h.refuse(wire.Code_QUOTA_EXCEEDED, call(3, userQuota*3/10))
+	h.ok(call(2, userQuota/2))
+	h.ok(call(3, userQuota/2))
+	if added := h.usage("ada").Bytes - before; added > 1<<10 {
+		t.Errorf("%d bytes of Eve's replies count for Ada", added)
+	}
+	h.refuse(wire.Code_QUOTA_EXCEEDED, call(4, userQuota/5))
+	h.ok(h.ackCmd("s", "c", 4, 0))
+	h.wantBytes("eve", userQuota)
 }
 
 func TestTicksLeaveTheOpenerAQuarter(t *testing.T) {

@@ -17,9 +17,7 @@ type eighths uint64
 const (
 	// ownReserve is what an opener's own calls can hold, whatever others have added to the opener's sessions.
 	ownReserve eighths = 2
-	// hostingLimit is the usage up to which an opener pays for the replies and pushes of guests.
-	hostingLimit eighths = 6
-	callLimit    eighths = 8
+	callLimit  eighths = 8
 	// backgroundLimit lets the alarms, tasks and messages finish that a user has begun within the quota.
 	backgroundLimit eighths = 16
 	// replyLimit applies to Writes that store nothing, but have a reply, pushes or a few small messages.
@@ -61,11 +59,9 @@ type payer struct {
 	limit eighths        // for a Write that stores something
 	// isOwn is set if the bytes count in Usage.OwnBytes, and may use ownReserve.
 	isOwn bool
-	// paysReplies is set if the guest also pays for the Write's reply and pushes.
-	paysReplies bool
 }
 
-// choosePayer sets p.payer. The plan must have the Write's whole growth.
+// choosePayer sets p.payer.
 func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 	user, timer := wire.DecodeCallerKey(c.GetUser()), c.GetTimer().GetId()
 	isAlarm := timer != nil && !timer.IsTask()
@@ -77,10 +73,7 @@ func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 	switch {
 	case c.GetByOpener():
 	case tx.CanPay(s, user):
-		opener := tx.OpenerAllowance(s)
-		lacksOpener := s.Identity == "" && !s.Sponsor.IsZero()
 		p.payer.guest = user
-		p.payer.paysReplies = lacksOpener || opener.Bytes+int64(max(0, p.replyBytes())) > hostingLimit.of(opener)
 	default:
 		p.payer = payer{limit: callLimit}
 	}
@@ -92,15 +85,13 @@ func isLastAlarm(c *wire.Write) bool {
 	return c.GetTimer() != nil && !c.GetTimer().GetId().IsTask() && !slices.ContainsFunc(c.GetTimers(), setsAlarm)
 }
 
-// replyBytes returns the part of the planned growth that is due to replies, pushes and their bookkeeping.
-func (p *writePlan) replyBytes() int { return p.grown - p.stored - p.unread }
-
 // fitsQuota reports whether the payer can afford a Write that makes its session grow by so many bytes.
 func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) bool {
 	isGuest := !p.payer.guest.IsZero()
 	bytes := grown - p.unread
-	if isGuest && !p.payer.paysReplies {
-		bytes = p.stored
+	if isGuest {
+		pending := bytes - p.stored
+		bytes = p.stored + max(0, pending+min(0, s.UnpaidPendingBytes()))
 	}
 	sent := 0
 	for _, m := range c.GetSends() {
@@ -146,14 +137,12 @@ func (p *writePlan) fitsTokenQuota(tx *state.Tx, s *state.Session, grown int) bo
 
 // charge books an applied Write, which has added so many bytes to Session.StoredBytes.
 func (p *writePlan) charge(tx *state.Tx, s *state.Session, stored int) {
-	switch {
-	case p.payer.guest.IsZero():
+	if p.payer.guest.IsZero() {
 		tx.ChargeOpener(s, stored, p.payer.isOwn)
-	case p.payer.paysReplies:
-		tx.ChargeGuest(s, p.payer.guest, stored+p.replyBytes(), p.payer.isOwn)
-	default:
-		tx.ChargeGuest(s, p.payer.guest, stored, p.payer.isOwn)
+		return
 	}
+	pending := min(p.grown-p.stored-p.unread, max(0, s.UnpaidPendingBytes()))
+	tx.ChargeGuest(s, p.payer.guest, stored, pending, p.payer.isOwn)
 }
 
 // reportSlowStreams tells the owner which streams it must close, because an applied Write has sent to readers who have

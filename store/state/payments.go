@@ -10,15 +10,20 @@ import (
 // payersMax bounds the users who pay for parts of one session, because the command that ends the session visits them all (S6).
 const payersMax = 10_000
 
+// pendingFreeBytes is the part of a session's replies and pushes for which no guest pays. It saves the calls in a quiet
+// session a change of their payment.
+const pendingFreeBytes = 1 << 10
+
 // payment is the part of a session that counts for a user who is not its opener. An empty payment is not stored.
 type payment struct {
 	session            string
 	payer              wire.CallerKey
 	bytes, own, unread int  // as in Usage
+	pending            int  // for replies and pushes that are not acknowledged; part of Usage.Bytes
 	isSponsor          bool // see Session.Sponsor
 }
 
-func (p *payment) exists() bool { return p.bytes > 0 || p.unread > 0 || p.isSponsor }
+func (p *payment) exists() bool { return p.bytes > 0 || p.unread > 0 || p.pending > 0 || p.isSponsor }
 
 var payments = table.Declare(&table.Table[payment]{
 	ID: 180, Name: "payments", InSpace: true,
@@ -31,24 +36,30 @@ var payments = table.Declare(&table.Table[payment]{
 		table.Number(c, &p.bytes)
 		table.Number(c, &p.own)
 		table.Number(c, &p.unread)
+		table.Number(c, &p.pending)
 		c.Bool(&p.isSponsor)
 	},
 	Valid:   (*payment).exists,
-	Indexes: []*table.Index[payment]{paymentsBySize, paymentsByUser},
+	Indexes: []*table.Index[payment]{paymentsBySize, paymentsByPending, paymentsByUser},
 	Sums: []*table.Sum[payment]{{ID: usageID, Extends: true, Term: func(k table.Key, p *payment) (table.Key, table.Counts) {
-		return callerKey(k, p.payer), Usage{one(p.isSponsor), int64(p.bytes), int64(p.own), int64(p.unread)}.counts()
+		return callerKey(k, p.payer), Usage{one(p.isSponsor), int64(p.bytes + p.pending), int64(p.own), int64(p.unread)}.counts()
 	}}},
 })
 
-var (
-	// paymentsBySize has the largest payments first. It orders them only by powers of two, so that few Writes change it.
-	paymentsBySize = &table.Index[payment]{ID: 181, PerSpace: true, Key: func(k table.Key, p *payment) table.Key {
-		if p.bytes == 0 {
+// largestFirst returns an index of each session's payments. It orders them only by powers of two, so that few Writes change it.
+func largestFirst(id byte, size func(*payment) int) *table.Index[payment] {
+	return &table.Index[payment]{ID: id, PerSpace: true, Key: func(k table.Key, p *payment) table.Key {
+		if size(p) == 0 {
 			return nil
 		}
-		return k.Uint(uint64(bits.LeadingZeros64(uint64(p.bytes))))
+		return k.Uint(uint64(bits.LeadingZeros64(uint64(size(p)))))
 	}}
-	paymentsByUser = &table.Index[payment]{ID: 182, Key: func(k table.Key, p *payment) table.Key {
+}
+
+var (
+	paymentsBySize    = largestFirst(181, func(p *payment) int { return p.bytes })
+	paymentsByPending = largestFirst(183, func(p *payment) int { return p.pending })
+	paymentsByUser    = &table.Index[payment]{ID: 182, Key: func(k table.Key, p *payment) table.Key {
 		if p.payer.Kind != wire.CallerUser {
 			return nil
 		}
@@ -86,7 +97,7 @@ func (r *Reader) CanPay(s *Session, c wire.CallerKey) bool {
 
 // pay adds to the payment of add.payer. It returns the change of the payment's bytes, which never fall below zero.
 func (tx *Tx) pay(s *Session, add payment) int {
-	if add.bytes == 0 && add.unread == 0 {
+	if add.bytes == 0 && add.unread == 0 && add.pending == 0 {
 		return 0
 	}
 	p := tx.findPayment(s, add.payer)
@@ -95,6 +106,9 @@ func (tx *Tx) pay(s *Session, add payment) int {
 	p.bytes += bytes
 	p.own = max(0, min(p.own+add.own, p.bytes))
 	p.unread += add.unread
+	pending := max(add.pending, -p.pending)
+	p.pending += pending
+	s.paidPendingBytes += pending
 	p.isSponsor = p.payer == s.Sponsor
 	s.paidBytes += bytes
 	s.paidUnreadBytes += add.unread
@@ -107,13 +121,32 @@ func (tx *Tx) pay(s *Session, add payment) int {
 	return bytes
 }
 
-// ChargeGuest records that a caller who CanPay has made a session grow by so many bytes. If the session has shrunk,
-// that caller is refunded first, then the largest payers, and the opener last. isOwn is as for ChargeOpener.
-func (tx *Tx) ChargeGuest(s *Session, guest wire.CallerKey, grown int, isOwn bool) {
-	if s.paidBytes+grown > s.StoredBytes() { // guests have paid for replies or pushes, which may have been acknowledged since
-		grown = min(grown, s.Bytes()-s.unreadBytes-s.paidBytes)
+// UnpaidPendingBytes returns the size of the session's unacknowledged replies and pushes, less the free part and what
+// guests pay. It is negative if the free part is not used up, or if guests pay too much.
+func (s *Session) UnpaidPendingBytes() int {
+	n := s.Pushes.Charge(s.Pushes.Outbox)
+	for i := range s.Windows {
+		n += s.Windows[i].Replies.Charge()
 	}
-	paid := tx.pay(s, payment{payer: guest, bytes: grown, own: grown * int(one(isOwn))})
+	return n - pendingFreeBytes - s.paidPendingBytes
+}
+
+// refundPending refunds the guests of a session for the replies and pushes that a command has dropped, the largest first.
+func (tx *Tx) refundPending(s *Session) {
+	for s.paidPendingBytes > 0 && s.UnpaidPendingBytes() < 0 {
+		payer, ok := tx.findLargest(s, paymentsByPending)
+		if !ok {
+			return
+		}
+		tx.pay(s, payment{payer: payer, pending: s.UnpaidPendingBytes()})
+	}
+}
+
+// ChargeGuest records by how many bytes a caller who CanPay has made a session's StoredBytes grow, and its replies and
+// pushes. If the session has shrunk, that caller is refunded first, then the largest payers, and the opener last. isOwn is
+// as for ChargeOpener.
+func (tx *Tx) ChargeGuest(s *Session, guest wire.CallerKey, grown, pending int, isOwn bool) {
+	paid := tx.pay(s, payment{payer: guest, bytes: grown, own: grown * int(one(isOwn)), pending: pending})
 	tx.refundLargest(s, paid-grown)
 }
 
@@ -134,12 +167,18 @@ func (tx *Tx) ChargeOpener(s *Session, grown int, isOwn bool) {
 // refundLargest takes up to so many bytes off the largest payments of a session.
 func (tx *Tx) refundLargest(s *Session, bytes int) {
 	for bytes > 0 {
-		key, ok := paymentsBySize.First(tx, paymentsBySize.In(&s.Rows))
+		payer, ok := tx.findLargest(s, paymentsBySize)
 		if !ok {
 			return
 		}
-		_, key = key.CutUint() // the size
-		_, key = key.CutUint() // the space
-		bytes += tx.pay(s, payment{payer: wire.DecodeCallerKey(key), bytes: -bytes})
+		bytes += tx.pay(s, payment{payer: payer, bytes: -bytes})
 	}
+}
+
+// findLargest returns a session's first payer in an index of largestFirst, and whether there is one.
+func (r *Reader) findLargest(s *Session, x *table.Index[payment]) (wire.CallerKey, bool) {
+	key, ok := x.First(r, x.In(&s.Rows))
+	_, key = key.CutUint() // the size
+	_, key = key.CutUint() // the space
+	return wire.DecodeCallerKey(key), ok
 }

@@ -132,8 +132,8 @@ type Session struct {
 	listingBytes          int // 0 exactly if the session has no listing
 	parked                int // the number of parked streams; see wire.StreamRecord
 	unreadBytes           int // the size of the lists of streams
-	// payers counts the session's payments. paidBytes and paidUnreadBytes are their totals.
-	payers, paidBytes, paidUnreadBytes int
+	// payers counts the session's payments. The other fields are their totals.
+	payers, paidBytes, paidUnreadBytes, paidPendingBytes int
 	// imposedBytes is the part of StoredBytes that counts for the opener, but not in Usage.OwnBytes.
 	imposedBytes int
 }
@@ -180,6 +180,7 @@ func (s *Session) code(c *table.Coder) {
 	for _, p := range [...]*int{&s.listingBytes, &s.parked, &s.unreadBytes, &s.payers, &s.paidBytes, &s.paidUnreadBytes, &s.imposedBytes} {
 		table.Number(c, p)
 	}
+	table.Number(c, &s.paidPendingBytes)
 	table.Number(c, &s.Sponsor.Kind)
 	c.String(&s.Sponsor.Name)
 }

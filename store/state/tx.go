@@ -64,6 +64,7 @@ func (tx *Tx) track(s *Session) { tx.editing[s.ID], tx.edited = s, append(tx.edi
 func (tx *Tx) Flush() {
 	for _, s := range tx.edited {
 		if tx.editing[s.ID] == s {
+			tx.refundPending(s)
 			Sessions.Put(tx, s)
 			delete(tx.editing, s.ID)
 		}

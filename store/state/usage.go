@@ -86,7 +86,7 @@ func (s *Session) TokenKey() wire.CallerKey {
 func (s *Session) openerUsage() Usage {
 	return Usage{
 		Sessions:    one(s.Sponsor.IsZero()),
-		Bytes:       int64(max(0, s.Bytes()-s.unreadBytes-s.paidBytes)),
+		Bytes:       int64(max(0, s.Bytes()-s.unreadBytes-s.paidBytes-s.paidPendingBytes)),
 		OwnBytes:    int64(max(0, s.StoredBytes()-s.paidBytes-s.imposedBytes)),
 		UnreadBytes: s.OpenerUnreadBytes(),
 	}
@@ -167,7 +167,8 @@ func (r *Reader) SessionsOfUser(identity, after string, limit int) (list []UserS
 		s := r.Header(id)
 		bytes := s.openerUsage().Bytes
 		if s.Identity != identity {
-			bytes = int64(r.findPayment(s, wire.UserKey(identity)).bytes)
+			p := r.findPayment(s, wire.UserKey(identity))
+			bytes = int64(p.bytes + p.pending)
 		}
 		list = append(list, UserSession{id, bytes})
 	}
