@@ -20,8 +20,17 @@ import (
 
 func TestSettings(t *testing.T) {
 	t.Parallel()
-	m, _ := startForCommands(t, newMachine(t), "--init", "--name=n1", "--set=sleep-after=2m,redis-budget=3GiB")
-	m.expect(t, exitOK, "settings", "sleep-after        2m0s\n", "3.0 GiB", "spread             on (not set)", "backup-to          none")
+	m, _ := startForCommands(t, newMachine(t), "--init", "--name=n1", "--set=identity-bytes=7MiB,sleep-after=2m,redis-budget=3GiB")
+	m.expect(
+		t,
+		exitOK,
+		"settings",
+		"sleep-after        2m0s\n",
+		"3.0 GiB",
+		"identity-bytes     7.0 MiB",
+		"spread             on (not set)",
+		"backup-to          none",
+	)
 
 	m.expect(t, exitOK, "settings set handler-timeout=none spread=off identity-sessions=5 address-bytes=6GiB ~a=b*=1MiB backup-retain=3d",
 		"handler-timeout    none\n", "spread             off\n", "identity-sessions  5\n", "address-bytes      6.0 GiB\n", "~a=b*", "3d")

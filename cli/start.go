@@ -50,6 +50,7 @@ type startFlags struct {
 	firstValues                                 []string          // of --set
 	tuning                                      admin.Tuning      // from firstValues
 	access                                      admin.AccessRules // from firstValues
+	quotas                                      server.Quotas     // from firstValues
 	warnings                                    []string          // about the flags, for the node's log
 }
 
@@ -392,6 +393,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *handlers.M
 		Profile:       s.profile,
 		HTTPAddr:      s.http,
 		Access:        s.access,
+		Quotas:        s.quotas,
 		Tuning:        s.tuning,
 		Join:          s.join,
 		Expect:        s.expect,

@@ -12,11 +12,11 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 )
 
-const firstValuesHelp = "give a new cluster a setting, as `NAME=VALUE` of baton settings set; may be repeated. It replaces no value,\nand never widens access to an existing cluster"
+const firstValuesHelp = "give a new cluster a setting, as `NAME=VALUE` of baton settings set; may be repeated. An existing cluster\ntakes only backups, if it has none"
 
 // firstValueNames are the settings that a node's configuration can carry, beside the access rules.
 var firstValueNames = []string{
-	"redis-budget", "disk-budget", "lease",
+	"redis-budget", "disk-budget", "lease", "identity-sessions", "identity-bytes", "address-bytes",
 	"target-voters", "replace-dead-after", "spread", "sleep-after", "handler-timeout", "user-rate", "confirmed-reads",
 	"backup-to", "backup-endpoint", "backup-encrypt-to", "backup-interval", "backup-retain",
 }
@@ -46,7 +46,14 @@ func (s *startFlags) applyFirstValues() error {
 		return err
 	}
 	for _, arg := range args {
-		if name, _ := cutSetting(arg); !slices.Contains(firstValueNames, name) && c.limits.Access[name] == "" {
+		switch name, _ := cutSetting(arg); {
+		case name == "identity-sessions":
+			s.quotas.IdentitySessions = &c.limits.Identity.Sessions
+		case name == "identity-bytes":
+			s.quotas.IdentityBytes = &c.limits.Identity.Bytes
+		case name == "address-bytes":
+			s.quotas.AddressBytes = c.limits.AddressBytes
+		case !slices.Contains(firstValueNames, name) && c.limits.Access[name] == "":
 			return fmt.Errorf("%s can only be set while the cluster runs: use `baton settings set`", name)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// A node and a cell that join follow the cluster's rules. Their own values may only narrow these.
+// A node and a cell that join follow the cluster's rules. Their own values change nothing.
 func TestNewNodesFollowTheAccessRules(t *testing.T) {
 	t.Parallel()
 	public, key, err := ed25519.GenerateKey(nil)
@@ -32,11 +33,12 @@ func TestNewNodesFollowTheAccessRules(t *testing.T) {
 		m.run(i)
 	}
 	rig.Must(t, pki.InitShared(m.PKI, "n1", "127.0.0.1"))
-	run(0, admin.AccessRules{"auth": string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}))})
+	run(0, admin.AccessRules{"auth": string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})), "auth-audience": "shop"})
 	op := m.on(0)
-	run(m.enrolWith("n2", m.joinToken(op)), admin.AccessRules{"auth-audience": "shop"})
+	run(m.enrolWith("n2", m.joinToken(op)), admin.AccessRules{"auth-issuer": "staging"})
 	cell := m.enrolWith("b1", m.joinToken(op))
 	m.configs[cell].Cell, m.configs[cell].Expect = "b", 1
+	m.configs[cell].Tuning.UserRate = 1 << 30
 	run(cell, admin.AccessRules{"auth": "anyone", "auth-audience": "blog", "web-origins": "*"})
 
 	listSessions := func(node *server.Node, audience, origin string) int {
@@ -66,7 +68,7 @@ func TestNewNodesFollowTheAccessRules(t *testing.T) {
 	rig.Eventually(t, "the values that differ", func() bool {
 		st, err := op.Status(m.ctx)
 		return err == nil && slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool {
-			return n.Name == "b1" && slices.Equal(n.DifferingSettings, []string{"auth", "auth-audience", "web-origins"})
+			return n.Name == "b1" && slices.Equal(n.DifferingSettings, []string{"auth", "auth-audience", "user-rate", "web-origins"})
 		})
 	})
 }
@@ -91,6 +93,28 @@ func TestLockOutDecidesAboutAccessRules(t *testing.T) {
 	m.lockOut(op, req, "lock-out operator ada, revoke setting auth-audience=none")
 	want := admin.AccessRules{"auth-issuer": "ours", "auth-audience": "shop", "web-origins": "*"}
 	if l, err := m.on(0).Limits(m.ctx); err != nil || !maps.Equal(l.Access, want) {
+		t.Errorf("the rules are %v: %v", l.Access, err)
+	}
+}
+
+func TestFailedStartFoundsNothing(t *testing.T) {
+	t.Parallel()
+	m := newMachines(t)
+	rig.Must(t, pki.InitShared(m.PKI, "n1", "127.0.0.1"))
+	for name, spoil := range map[string]func(*server.Config){
+		"user port":   func(c *server.Config) { c.UserAddr = c.MgmtAddr },
+		"Redis port":  func(c *server.Config) { c.Redis.Addr = c.MgmtAddr },
+		"certificate": func(c *server.Config) { c.Web = &server.Web{CertFile: "missing.crt", KeyFile: "missing.key"} },
+	} {
+		cfg := m.configs[0]
+		cfg.Access = admin.AccessRules{"auth": "anyone"}
+		spoil(&cfg)
+		if _, err := server.Open(m.ctx, cfg); err == nil || !strings.Contains(err.Error(), name) {
+			t.Fatalf("a start with a wrong %s: %v", name, err)
+		}
+	}
+	m.run(0)
+	if l, err := m.on(0).Limits(m.ctx); err != nil || len(l.Access) != 0 {
 		t.Errorf("the rules are %v: %v", l.Access, err)
 	}
 }

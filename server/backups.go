@@ -107,8 +107,8 @@ func (n *Node) keepReserve(w io.Writer, dir string) io.Writer {
 	return resources.KeepReserve(w, dir, n.cfg.Data)
 }
 
-// startBackups starts this node's part in the backups, and offers its settings as the cluster's policy.
-func (n *Node) startBackups(ctx context.Context) error {
+// startBackups starts this node's part in the backups.
+func (n *Node) startBackups(context.Context) error {
 	n.archiver = archiver.New(archiver.Config{
 		Name: n.cfg.Name, Log: n.cluster, State: n.cluster.FSM(), OpenTarget: n.cfg.openBackupTarget, OpenBase: n.operator.OpenPacedBackup,
 		KeepReserve: n.keepReserve, Clock: n.cfg.Clock, Logger: n.cfg.Log, Voters: backupVoters{n.cluster, n.peers},
@@ -118,14 +118,6 @@ func (n *Node) startBackups(ctx context.Context) error {
 	})
 	n.cluster.WhileLeader(n.archiver.Lead)
 	n.spawn(func() { n.archiver.Probe(n.ctx) })
-
-	if n.offerBackupPolicy(ctx) {
-		return nil
-	}
-	n.spawn(func() {
-		for env.Sleep(n.ctx, n.cfg.Clock, time.Second) == nil && !n.offerBackupPolicy(n.ctx) {
-		}
-	})
 	return nil
 }
 

@@ -69,8 +69,8 @@ type Config struct {
 	// and AdvertiseMgmt are complete host:port addresses, for nodes behind a port
 	// forwarder.
 	AdvertiseHost, AdvertiseUser, AdvertiseMgmt string
-	// Access gives a new cluster its rules for logins, web origins and proxies. In an existing cluster it only supplies
-	// an auth-issuer or an auth-audience that nobody has set. [admin.Client.SetLimits] changes the rules.
+	// Access gives a new cluster its rules for logins, web origins and proxies. It has no effect on an
+	// existing cluster: [admin.Client.SetLimits] changes the rules.
 	Access admin.AccessRules
 	// Authorize, if set, decides at this node which clients may open sessions, in place
 	// of the cluster's setting auth. [Anyone] allows all.
@@ -107,11 +107,12 @@ type Config struct {
 	Cell string
 	// NonVoter makes this node own sessions without voting in Raft.
 	NonVoter bool
-	// Tuning gives settings of the cluster their first values: this node sets each field for which the cluster has no
-	// value yet. [admin.Client.SetLimits] changes the values later.
+	// Quotas, like Access, applies only to a new cluster.
+	Quotas Quotas
+	// Tuning, like Access, applies only to a new cluster.
 	//
 	// The fields TargetVoters, ReplaceDeadAfter, NoSpreading, ConfirmedReads, SleepAfter, HandlerTimeout and UserRate of
-	// Config apply to this node alone, and only while neither the cluster nor Tuning has a value.
+	// Config apply to this node alone, and only while the cluster has no value.
 	Tuning admin.Tuning
 	// TargetVoters is the number of voters that this node maintains while it
 	// leads; further servers replicate the log as spares. The default is three,
@@ -296,7 +297,6 @@ func (c *Config) setDefaults() {
 	if c.UserRate == 0 {
 		c.UserRate = UserRateDefault
 	}
-	c.adoptTuning()
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}

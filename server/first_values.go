@@ -3,11 +3,14 @@ package server
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/node/keyring"
 	"github.com/baton-cluster/baton/internal/node/rules"
 	"github.com/baton-cluster/baton/internal/operator"
@@ -16,44 +19,57 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// A node's configuration gives the cluster's settings their first values, and never replaces a value. The budgets, the
-// lease and the access rules get theirs in the cluster's first entry.
+// The first leader's configuration gives the settings their values, in the cluster's first entry. A later node changes
+// none of them, except that it may give backups to a cluster that has none.
+
+// Quotas holds the quotas of a new cluster, as in [admin.Limits]. nil is the default, and 0 is no bound.
+type Quotas struct {
+	IdentitySessions, IdentityBytes, AddressBytes *uint64
+}
+
+// prepareFounding runs those later steps of the start that a wrong configuration makes fail, if this node may found a
+// cluster. Otherwise the settings of a failed start would stay.
+func (n *Node) prepareFounding(context.Context) error {
+	if n.cfg.Expect == 0 || len(n.record.ClusterID()) > 0 {
+		return nil
+	}
+	if w := n.cfg.Web; w != nil && w.CertFile != "" {
+		if _, err := tls.LoadX509KeyPair(w.CertFile, w.KeyFile); err != nil {
+			return wire.Errorf(wire.Code_BAD_REQUEST, "cannot load the certificate from %s and %s: %w", w.CertFile, w.KeyFile, err)
+		}
+	}
+	return n.bindRedis()
+}
 
 // foundingCommands implements cluster.Config.Birth.
 func (n *Node) foundingCommands(clusterID []byte) ([]*wire.Command, error) {
+	set := &wire.SetLimits{Tuning: operator.TuningRow(n.cfg.Tuning), Access: wire.NewAccessRules(n.cfg.Access, "")}
+	if q := n.cfg.Quotas; q != (Quotas{}) {
+		d := wire.DefaultIdentityQuota(cmp.Or(n.cfg.DiskBudget, n.cfg.disk().Budget(), wire.DiskBudgetDefault))
+		set.IdentityQuota = &wire.Quota{Sessions: *cmp.Or(q.IdentitySessions, &d.Sessions), Bytes: *cmp.Or(q.IdentityBytes, &d.Bytes)}
+		set.AddressQuota = &wire.Quota{Bytes: *cmp.Or(q.AddressBytes, new(uint64))}
+	}
 	cmds, err := keyring.FirstGeneration(n.identity, clusterID)
-	if access := wire.NewAccessRules(n.cfg.Access, ""); access != nil {
-		cmds = append(cmds, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{FirstAccess: access}}})
+	if proto.Size(set) > 0 {
+		cmds = append(cmds, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}})
 	}
 	return cmds, err
 }
 
-// offerSettings proposes the configured values that the cluster lacks, unless they could widen access. It runs after the
-// node has caught up with the log. A failure does not end the start, because the first cell may be down.
-func (n *Node) offerSettings(ctx context.Context) error {
-	set := &wire.SetLimits{FirstTuning: operator.TuningRow(n.cfg.Tuning), Maker: makerOf(n.identity), By: "start of " + n.cfg.Name}
-	narrowing := map[string]string{wire.RuleIssuer: n.cfg.Access[wire.RuleIssuer], wire.RuleAudience: n.cfg.Access[wire.RuleAudience]}
-	set.FirstAccess = wire.NewAccessRules(narrowing, cmp.Or(set.Maker.Id, wire.UnknownMaker))
-	tuning, access := n.cluster.FSM().Tuning(), n.cluster.FSM().AccessRules()
-	if proto.Equal(set.FirstTuning.With(tuning), tuning) && proto.Equal(set.FirstAccess.With(access), access) {
-		var names []string
-		n.cluster.FSM().View(func(st *store.Reader) { names = n.cfg.differingSettings(st) })
-		if len(names) > 0 {
-			n.cfg.Log.Warn("this node follows the cluster's settings, not its own values: see `baton settings`", "settings", names)
-		}
-		return nil
+// compareSettings logs the configured values that are not in force, and offers the configured backups.
+func (n *Node) compareSettings(ctx context.Context) error {
+	var names []string
+	n.cluster.FSM().View(func(st *store.Reader) { names = n.cfg.differingSettings(st) })
+	if len(names) > 0 {
+		n.cfg.Log.Warn("this node follows the cluster's settings, not its own values: see `baton settings`", "settings", names)
 	}
-	cmd := &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}
-	var err error
-	if n.cells.ID() == wire.FirstCell {
-		_, err = n.proposeWithRetry(ctx, cmd)
-	} else {
-		_, err = n.cells.Propose(ctx, wire.FirstCell, cmd)
+	if !n.offerBackupPolicy(ctx) {
+		n.spawn(func() {
+			for env.Sleep(n.ctx, n.cfg.Clock, time.Second) == nil && !n.offerBackupPolicy(n.ctx) {
+			}
+		})
 	}
-	if err != nil {
-		n.cfg.Log.Warn("the cluster may lack this node's first values for its settings: see `baton settings`", "err", err)
-	}
-	return ctx.Err()
+	return nil
 }
 
 // offerBackupPolicy proposes the configured backups, and reports whether the cluster has all that it accepts of them.
@@ -91,13 +107,17 @@ func (c *Config) differingSettings(st *store.Reader) (names []string) {
 	note("redis-budget", c.RedisBudget != 0 && c.RedisBudget != row.GetRedisBudget())
 	note("disk-budget", c.DiskBudget != 0 && c.DiskBudget != row.GetDiskBudget())
 	note("lease", c.Lease != 0 && c.Lease != st.LeaseDuration())
+	q := c.Quotas
+	note("identity-sessions", q.IdentitySessions != nil && *q.IdentitySessions != row.GetIdentityQuota().GetSessions())
+	note("identity-bytes", q.IdentityBytes != nil && *q.IdentityBytes != row.GetIdentityQuota().GetBytes())
+	note("address-bytes", q.AddressBytes != nil && *q.AddressBytes != row.GetAddressQuota().GetBytes())
 	for name, value := range c.Access {
 		note(name, value != cmp.Or(row.GetAccess().Find(name).GetValue(), rules.Default(name)))
 	}
-	tuning := row.GetTuning().ProtoReflect()
+	tuning := operator.TuningRow(c.ownTuning()).With(row.GetTuning()).ProtoReflect()
 	for field, value := range operator.TuningRow(c.Tuning).ProtoReflect().Range {
 		name := strings.ReplaceAll(strings.TrimSuffix(string(field.Name()), "_us"), "_", "-")
-		note(name, tuning.Has(field) && !value.Equal(tuning.Get(field)))
+		note(name, !value.Equal(tuning.Get(field)))
 	}
 	own, policy := c.Backups.policy(), st.BackupPolicy()
 	if b := c.Backups; b != nil && policy != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net"
 	"strings"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -43,10 +44,13 @@ func (r Redis) check(need func(ok bool, fault string)) {
 }
 
 // redisPort is the node's Redis port, open or not.
-type redisPort struct{ *redis.Port }
+type redisPort struct {
+	*redis.Port
+	listener net.Listener // nil until the port is bound
+}
 
 // metrics returns nil until the port opens, which is after the node has begun to serve.
-func (p redisPort) metrics() monitor.RedisSource {
+func (p *redisPort) metrics() monitor.RedisSource {
 	if server := p.Server(); server != nil {
 		return server
 	}
@@ -69,9 +73,9 @@ func (n *Node) prepareRedis(context.Context) error {
 	return nil
 }
 
-// openRedis serves clients of the Redis protocol, if it is configured.
-func (n *Node) openRedis(context.Context) error {
-	if n.cfg.Redis.Addr == "" {
+// bindRedis binds the Redis port, if it is configured and not bound yet.
+func (n *Node) bindRedis() error {
+	if n.cfg.Redis.Addr == "" || n.redis.listener != nil {
 		return nil
 	}
 	l, err := n.cfg.Network.Listen(n.cfg.Redis.Addr)
@@ -83,6 +87,17 @@ func (n *Node) openRedis(context.Context) error {
 			err,
 		)
 	}
+	n.redis.listener = l
+	n.onClose.add(func() { _ = l.Close() })
+	return nil
+}
+
+// openRedis serves clients of the Redis protocol, if it is configured.
+func (n *Node) openRedis(context.Context) error {
+	if err := n.bindRedis(); err != nil || n.redis.listener == nil {
+		return err
+	}
+	l := n.redis.listener
 	n.redis.Open(l, advertisedAddr(n.cfg.Redis.Advertise, n.cfg.AdvertiseHost, l.Addr()))
 	n.onClose.add(n.redis.Close)
 	n.afterClose.add(n.redis.Wait)

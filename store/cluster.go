@@ -64,8 +64,8 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 		cmp.Or(c.GetRedisBudget(), old.GetRedisBudget()), cmp.Or(c.GetDiskBudget(), old.GetDiskBudget()),
 		old.GetLeaseUs(), cmp.Or(c.GetItemBytesMax(), old.GetItemBytesMax()), cmp.Or(c.GetEraseWithinUs(), old.GetEraseWithinUs()),
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
-		c.GetFirstTuning().With(old.GetTuning()).With(c.GetTuning()),
-		c.GetFirstAccess().With(old.GetAccess()).With(c.GetAccess()),
+		old.GetTuning().With(c.GetTuning()),
+		old.GetAccess().With(c.GetAccess()),
 	}
 	switch {
 	case !namesLimit(c), len(keys.GetPrefix()) > wire.KeyBytesMax:
@@ -87,7 +87,7 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 func namesLimit(c *wire.SetLimits) bool {
 	return cmp.Or(c.GetRedisBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) != 0 ||
 		c.GetIdentityQuota() != nil || c.GetAddressQuota() != nil || c.GetKeyQuota() != nil ||
-		c.GetTuning() != nil || c.GetFirstTuning() != nil || c.GetAccess() != nil || c.GetFirstAccess() != nil
+		c.GetTuning() != nil || c.GetAccess() != nil
 }
 
 func isValidEraseWithin(us uint64) bool {
@@ -114,7 +114,8 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 	}
 	old := tx.Cluster()
 	if old.RedisBudget == l.redisBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
-		old.EraseWithinUs == l.eraseWithinUS && proto.Equal(old.IdentityQuota, l.identity) &&
+		old.EraseWithinUs == l.eraseWithinUS &&
+		proto.Equal(old.IdentityQuota, l.identity) &&
 		proto.Equal(old.AddressQuota, l.address) &&
 		proto.Equal(old.Tuning, l.tuning) &&
 		proto.Equal(old.Access, l.access) {

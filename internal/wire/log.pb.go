@@ -9845,9 +9845,7 @@ type SetLimits struct {
 	ItemBytesMax  uint64       `protobuf:"varint,160,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`    // as in ClusterRow; 0: unchanged
 	EraseWithinUs uint64       `protobuf:"varint,161,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"` // as in ClusterRow; 0: unchanged
 	Tuning        *Tuning      `protobuf:"bytes,170,opt,name=tuning,proto3" json:"tuning,omitempty"`                                       // the fields that are set replace the cluster's
-	FirstTuning   *Tuning      `protobuf:"bytes,171,opt,name=first_tuning,json=firstTuning,proto3" json:"first_tuning,omitempty"`          // the fields that are set apply only where the cluster has no value yet
 	Access        *AccessRules `protobuf:"bytes,172,opt,name=access,proto3" json:"access,omitempty"`                                       // these rules replace the cluster's of the same names
-	FirstAccess   *AccessRules `protobuf:"bytes,173,opt,name=first_access,json=firstAccess,proto3" json:"first_access,omitempty"`          // these apply only where the cluster has no rule of that name
 	Maker         *Maker       `protobuf:"bytes,174,opt,name=maker,proto3" json:"maker,omitempty"`                                         // of these rules; absent in the first entry of a cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9941,23 +9939,9 @@ func (x *SetLimits) GetTuning() *Tuning {
 	return nil
 }
 
-func (x *SetLimits) GetFirstTuning() *Tuning {
-	if x != nil {
-		return x.FirstTuning
-	}
-	return nil
-}
-
 func (x *SetLimits) GetAccess() *AccessRules {
 	if x != nil {
 		return x.Access
-	}
-	return nil
-}
-
-func (x *SetLimits) GetFirstAccess() *AccessRules {
-	if x != nil {
-		return x.FirstAccess
 	}
 	return nil
 }
@@ -18895,7 +18879,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\fR\x04user\"Q\n" +
 	"\vKeyAnswered\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x120\n" +
-	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xed\x04\n" +
+	"\x06answer\x18\x02 \x01(\v2\x18.baton.wire.v1.KeyAnswerR\x06answer\"\xf2\x03\n" +
 	"\tSetLimits\x12!\n" +
 	"\fredis_budget\x18\x01 \x01(\x04R\vredisBudget\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x1f\n" +
@@ -18906,10 +18890,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tkey_quota\x18\x8f\x01 \x01(\v2\x17.baton.wire.v1.KeyQuotaR\bkeyQuota\x12%\n" +
 	"\x0eitem_bytes_max\x18\xa0\x01 \x01(\x04R\fitemBytesMax\x12'\n" +
 	"\x0ferase_within_us\x18\xa1\x01 \x01(\x04R\reraseWithinUs\x12.\n" +
-	"\x06tuning\x18\xaa\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x129\n" +
-	"\ffirst_tuning\x18\xab\x01 \x01(\v2\x15.baton.wire.v1.TuningR\vfirstTuning\x123\n" +
-	"\x06access\x18\xac\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\x12>\n" +
-	"\ffirst_access\x18\xad\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\vfirstAccess\x12+\n" +
+	"\x06tuning\x18\xaa\x01 \x01(\v2\x15.baton.wire.v1.TuningR\x06tuning\x123\n" +
+	"\x06access\x18\xac\x01 \x01(\v2\x1a.baton.wire.v1.AccessRulesR\x06access\x12+\n" +
 	"\x05maker\x18\xae\x01 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\">\n" +
 	"\vAccessRules\x12/\n" +
 	"\x05rules\x18\x01 \x03(\v2\x19.baton.wire.v1.AccessRuleR\x05rules\"L\n" +
@@ -20234,152 +20216,150 @@ var file_wire_log_proto_depIdxs = []int32{
 	116, // 201: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
 	117, // 202: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
 	115, // 203: baton.wire.v1.SetLimits.tuning:type_name -> baton.wire.v1.Tuning
-	115, // 204: baton.wire.v1.SetLimits.first_tuning:type_name -> baton.wire.v1.Tuning
-	113, // 205: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
-	113, // 206: baton.wire.v1.SetLimits.first_access:type_name -> baton.wire.v1.AccessRules
-	122, // 207: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
-	114, // 208: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
-	9,   // 209: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	219, // 210: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	116, // 211: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	120, // 212: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	122, // 213: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	124, // 214: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	125, // 215: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	126, // 216: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	128, // 217: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
-	129, // 218: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
-	127, // 219: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	122, // 220: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
-	132, // 221: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	138, // 222: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
-	138, // 223: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
-	133, // 224: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
-	134, // 225: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
-	135, // 226: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
-	135, // 227: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
-	133, // 228: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
-	138, // 229: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	138, // 230: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	132, // 231: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
-	136, // 232: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
-	140, // 233: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	141, // 234: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	142, // 235: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	123, // 236: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	144, // 237: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	99,  // 238: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	113, // 239: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
-	18,  // 240: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	215, // 241: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 242: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	157, // 243: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	154, // 244: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	116, // 245: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	116, // 246: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	152, // 247: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	115, // 248: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
-	113, // 249: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
-	153, // 250: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	156, // 251: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 252: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 253: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 254: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 255: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	160, // 256: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 257: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 258: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	159, // 259: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 260: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	161, // 261: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	162, // 262: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	163, // 263: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	52,  // 264: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	49,  // 265: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 266: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	41,  // 267: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
-	32,  // 268: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 269: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 270: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 271: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 272: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	80,  // 273: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 274: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 275: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	94,  // 276: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 277: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	216, // 278: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	167, // 279: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	95,  // 280: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 281: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	216, // 282: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	172, // 283: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	170, // 284: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	117, // 285: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	110, // 286: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	108, // 287: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	107, // 288: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	173, // 289: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 290: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	176, // 291: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	174, // 292: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	175, // 293: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	175, // 294: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	177, // 295: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	174, // 296: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	183, // 297: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	158, // 298: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	179, // 299: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	157, // 300: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	120, // 301: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	123, // 302: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	116, // 303: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	116, // 304: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	117, // 305: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	115, // 306: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
-	113, // 307: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
-	127, // 308: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	169, // 309: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	178, // 310: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	203, // 311: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	182, // 312: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	184, // 313: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	185, // 314: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	216, // 315: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	47,  // 316: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	47,  // 317: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	169, // 318: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 319: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	170, // 320: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	170, // 321: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	175, // 322: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 323: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 324: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	178, // 325: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	180, // 326: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	175, // 327: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 328: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 329: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	191, // 330: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	186, // 331: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	187, // 332: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	170, // 333: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	169, // 334: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	188, // 335: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	175, // 336: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 337: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 338: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	47,  // 339: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	185, // 340: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	178, // 341: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	183, // 342: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	209, // 343: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	178, // 344: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	345, // [345:345] is the sub-list for method output_type
-	345, // [345:345] is the sub-list for method input_type
-	345, // [345:345] is the sub-list for extension type_name
-	345, // [345:345] is the sub-list for extension extendee
-	0,   // [0:345] is the sub-list for field type_name
+	113, // 204: baton.wire.v1.SetLimits.access:type_name -> baton.wire.v1.AccessRules
+	122, // 205: baton.wire.v1.SetLimits.maker:type_name -> baton.wire.v1.Maker
+	114, // 206: baton.wire.v1.AccessRules.rules:type_name -> baton.wire.v1.AccessRule
+	9,   // 207: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	219, // 208: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	116, // 209: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	120, // 210: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	122, // 211: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	124, // 212: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	125, // 213: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	126, // 214: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	128, // 215: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	129, // 216: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	127, // 217: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	122, // 218: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	132, // 219: baton.wire.v1.ArchiveProgress.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	138, // 220: baton.wire.v1.ArchiveManifest.bases:type_name -> baton.wire.v1.ArchivedFile
+	138, // 221: baton.wire.v1.ArchiveManifest.runs:type_name -> baton.wire.v1.ArchivedFile
+	133, // 222: baton.wire.v1.ArchiveManifest.losses:type_name -> baton.wire.v1.ArchiveSpan
+	134, // 223: baton.wire.v1.ArchiveManifest.clock:type_name -> baton.wire.v1.ArchiveClock
+	135, // 224: baton.wire.v1.ArchiveClock.doubts:type_name -> baton.wire.v1.TimeDoubt
+	135, // 225: baton.wire.v1.ArchiveClock.open:type_name -> baton.wire.v1.TimeDoubt
+	133, // 226: baton.wire.v1.ArchiveInspection.losses:type_name -> baton.wire.v1.ArchiveSpan
+	138, // 227: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	138, // 228: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	132, // 229: baton.wire.v1.NoteArchive.manifest:type_name -> baton.wire.v1.ArchiveManifest
+	136, // 230: baton.wire.v1.NoteArchive.inspection:type_name -> baton.wire.v1.ArchiveInspection
+	140, // 231: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	141, // 232: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	142, // 233: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	123, // 234: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	144, // 235: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	99,  // 236: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	113, // 237: baton.wire.v1.LockOut.access:type_name -> baton.wire.v1.AccessRules
+	18,  // 238: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	215, // 239: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 240: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	157, // 241: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	154, // 242: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	116, // 243: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	116, // 244: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	152, // 245: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	115, // 246: baton.wire.v1.ClusterRow.tuning:type_name -> baton.wire.v1.Tuning
+	113, // 247: baton.wire.v1.ClusterRow.access:type_name -> baton.wire.v1.AccessRules
+	153, // 248: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	156, // 249: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 250: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 251: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 252: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 253: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	160, // 254: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 255: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 256: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	159, // 257: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 258: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	161, // 259: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	162, // 260: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	163, // 261: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	52,  // 262: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	49,  // 263: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 264: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	41,  // 265: baton.wire.v1.SessionRow.listing:type_name -> baton.wire.v1.Listing
+	32,  // 266: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 267: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 268: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 269: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 270: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	80,  // 271: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 272: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 273: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	94,  // 274: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 275: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	216, // 276: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	167, // 277: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	95,  // 278: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 279: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	216, // 280: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	172, // 281: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	170, // 282: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	117, // 283: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	110, // 284: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	108, // 285: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	107, // 286: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	173, // 287: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 288: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	176, // 289: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	174, // 290: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	175, // 291: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	175, // 292: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	177, // 293: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	174, // 294: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	183, // 295: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	158, // 296: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	179, // 297: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	157, // 298: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	120, // 299: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	123, // 300: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	116, // 301: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	116, // 302: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	117, // 303: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	115, // 304: baton.wire.v1.Settings.tuning:type_name -> baton.wire.v1.Tuning
+	113, // 305: baton.wire.v1.Settings.access:type_name -> baton.wire.v1.AccessRules
+	127, // 306: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	169, // 307: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	178, // 308: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	203, // 309: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	182, // 310: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	184, // 311: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	185, // 312: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	216, // 313: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	47,  // 314: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	47,  // 315: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	169, // 316: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 317: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	170, // 318: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	170, // 319: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	175, // 320: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 321: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 322: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	178, // 323: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	180, // 324: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	175, // 325: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 326: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 327: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	191, // 328: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	186, // 329: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	187, // 330: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	170, // 331: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	169, // 332: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	188, // 333: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	175, // 334: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 335: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 336: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	47,  // 337: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	185, // 338: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	178, // 339: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	183, // 340: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	209, // 341: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	178, // 342: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	343, // [343:343] is the sub-list for method output_type
+	343, // [343:343] is the sub-list for method input_type
+	343, // [343:343] is the sub-list for extension type_name
+	343, // [343:343] is the sub-list for extension extendee
+	0,   // [0:343] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
