@@ -92,7 +92,7 @@ async function messages(account) {
 }
 
 async function streams(account) {
-  const leaveUnread = room => account.try(room.stream('tokens', { bytes: 100_000, everyMs: 0 }).opened)
+  const leaveUnread = room => account.try(room.stream('tokens', { bytes: largeBytes, everyMs: 0 }).opened)
   for (const room of [account.lobby, account.openRoom()]) await forEach(16, 1, () => leaveUnread(room))
   await sleep(headStartMs)
 }
@@ -103,6 +103,7 @@ async function expectService(site, user) {
   await own.call('append', 100_000)
   console.log(`${user}: the call has run`)
   await own.call('setAlarms', { input: 100_000 })
+  console.log(`${user}: the alarm is set`)
   await awaitCount(own, 'alarms', 1)
   console.log(`${user}: the alarm has run`)
   await own.call('startTasks', { name: 'answer', input: 1000 })
