@@ -148,7 +148,7 @@ func TestWorkOfAGuestAtTheQuota(t *testing.T) {
 	h.ok(run(alarm, sized("clock", 2*userQuota), alarm))
 	h.wantBytes("eve", 2*userQuota)
 	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, sized("more", 1000), alarm))
-	h.refuse(wire.Code_QUOTA_EXCEEDED, run(task, sized("more", 1000)))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, run(task, sized("more", userQuota/4+1000))) // alarms have left her only the reserve
 	h.ok(run(alarm, sized("clock", 2*userQuota), alarm)) // it adds nothing
 
 	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, sized("large", 2*closingAllowance)))
