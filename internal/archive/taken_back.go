@@ -37,6 +37,7 @@ func (r *Reader) TakenBack(ctx context.Context, chain *Chain, restored *store.Re
 		}
 		return true, nil
 	})
+	list.addAccess()
 	switch {
 	case err != nil:
 		return append(list.lines, "and perhaps more, because a later file is unreadable: "+wire.AsError(err).Message)
@@ -72,7 +73,8 @@ type withdrawals struct {
 	seen   map[string]bool
 	counts map[string]int // by format
 	isCut  bool
-	wallUS int64 // of the present entry
+	wallUS int64             // of the present entry
+	access *wire.AccessRules // the last value of each rule that has changed
 }
 
 func (w *withdrawals) add(format string, args ...any) {
@@ -115,12 +117,25 @@ func (w *withdrawals) addCommand(c *wire.Command) {
 		if token := w.restored.APITokenByHash(c.GetRevokeApiToken().GetHash()); token != nil {
 			w.add("the API token %q was revoked", token.GetName())
 		}
+	case c.GetSetLimits() != nil:
+		w.access = w.access.With(c.GetSetLimits().GetAccess())
 	case c.GetSetTrust() != nil:
 		w.addTrust(c.GetSetTrust())
 	case c.GetSetBackupPolicy() != nil:
 		p, old := c.GetSetBackupPolicy().GetPolicy(), w.restored.BackupPolicy()
 		if p.GetByOperator() && !slices.Equal(p.GetKeys(), old.GetKeys()) {
 			w.add("the keys of backups were changed to [%s]", strings.Join(p.GetKeys(), ", "))
+		}
+	}
+}
+
+// addAccess lists the access rules whose last value differs from the restored one.
+func (w *withdrawals) addAccess() {
+	for _, rule := range w.access.GetRules() {
+		if rule.GetValue() != w.restored.Cluster().GetAccess().Find(rule.GetName()).GetValue() {
+			w.lines = append(w.lines, fmt.Sprintf(
+				"the setting %s was last changed to %q: check that value, and set it before clients can reach the node",
+				rule.GetName(), rule.Describe()))
 		}
 	}
 }
@@ -140,6 +155,7 @@ func (w *withdrawals) addTrust(c *wire.SetTrust) {
 		}
 	}
 	if keys := c.GetLockOut().GetKeys(); keys != nil {
+		w.access = c.GetLockOut().GetAccess()
 		w.add("a lock-out replaced the cluster's keys by generation %d", keys.GetGeneration())
 	}
 }

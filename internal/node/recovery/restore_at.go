@@ -38,7 +38,8 @@ type Restored struct {
 	// EarlyEnds lists the cells whose backups end before the moment. Such a cell was idle, or else its uploads had failed, and
 	// its later writes are missing.
 	EarlyEnds []EarlyEnd `json:"early_ends,omitempty"`
-	// TakenBack has a line of text for each later revocation and lock-out in this cell's log. The new cluster lacks them.
+	// TakenBack has a line of text for each later revocation, lock-out and access rule in this cell's log.
+	// The new cluster lacks them.
 	TakenBack []string `json:"taken_back,omitempty"`
 }
 
