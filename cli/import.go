@@ -112,7 +112,7 @@ func (c *sessionImport) run(ctx context.Context, file string) error {
 			`collections that begin with "app:", and values in "json"`, input.NotForApps)
 	}
 	if c.imported > 0 && ctx.Err() == nil {
-		warnOfFullQuotas(ctx, c.con, a)
+		warnOfFullQuotas(ctx, c.con, a, extract)
 	}
 	if len(c.failures) > 0 { // in one message, because --json prints only that
 		err = &baton.Error{Code: baton.CodeOf(c.failures[0]), Message: errors.Join(c.failures...).Error()}

@@ -128,6 +128,9 @@ func TestImport(t *testing.T) {
 		const line = `{"id":"room","identity":"eve","data":[{"kind":"key","key":"a","text":%[1]q},` +
 			`{"kind":"map","collection":"m","key":"a","text":%[1]q}]}`
 		s.importText(t, fmt.Sprintf(line, strings.Repeat("x", 600<<10)), exitOK, options, `user "eve" has 1.2 MiB`)
+		if r := s.importText(t, `{"id":"note","identity":"ada","data":[]}`, exitOK, options); strings.Contains(r.stderr, `"eve"`) {
+			t.Errorf("the import of another user's session warns: %s", r.stderr)
+		}
 	})
 	t.Run("alarms keep their times", func(t *testing.T) {
 		due := time.Now().Add(48 * time.Hour)

@@ -161,7 +161,7 @@ func (c *sessionRestore) restoreAll(ctx context.Context, a *admin.Client, extrac
 		c.con.logf("%s %d of %d sessions, %s", c.verb(), restored, sessions, formatSize(bytes))
 	}
 	if restored > 0 && !c.options.DryRun {
-		warnOfFullQuotas(ctx, c.con, a)
+		warnOfFullQuotas(ctx, c.con, a, extract)
 	}
 	return refusal
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/operator/restore"
 )
 
 // closesAtOnce bounds the requests in flight of "session close --identity".
@@ -36,23 +37,33 @@ func findHeaviestUsers(ctx context.Context, a *admin.Client, timeout time.Durati
 	}
 }
 
-// warnOfFullQuotas names the heaviest users who are above their quota. A session that was restored or imported counts
-// wholly for its opener, also with what others had added.
-func warnOfFullQuotas(ctx context.Context, con *console, a *admin.Client) {
-	const namedMax = 10
+// warnOfFullQuotas names the openers of an extract's sessions who are above their quota. A session that was restored or
+// imported counts wholly for its opener, also with what others had added.
+func warnOfFullQuotas(ctx context.Context, con *console, a *admin.Client, extract *restore.Extract) {
+	const checkedMax = 100
 	request, cancel := context.WithTimeout(ctx, defaultTimeout)
 	defer cancel()
 	limits, err := a.Limits(request)
 	var heaviest []admin.UserUsage
 	if limits.Identity.Bytes != 0 {
-		heaviest, err = findHeaviestUsers(ctx, a, defaultTimeout, namedMax)
+		heaviest, err = findHeaviestUsers(ctx, a, defaultTimeout, checkedMax)
 	}
 	if err != nil {
 		con.logf("warning: cannot check the users' quotas: %v", err)
 	}
+	full := map[string]uint64{}
 	for _, u := range heaviest {
 		if u.Bytes > limits.Identity.Bytes {
-			con.logf("warning: user %q has %s, which is above the quota: raise the setting identity-bytes", u.Identity, formatSize(u.Bytes))
+			full[u.Identity] = u.Bytes
+		}
+	}
+	for s, err := range extract.Sessions() {
+		if err != nil || len(full) == 0 {
+			return
+		}
+		if bytes, ok := full[s.Identity]; ok {
+			con.logf("warning: user %q has %s, which is above the quota: raise the setting identity-bytes", s.Identity, formatSize(bytes))
+			delete(full, s.Identity)
 		}
 	}
 }
