@@ -162,6 +162,9 @@ func (n NodeStatus) settingsAdvice() (out []string) {
 	if n.KeysProblem != "" {
 		out = append(out, n.Name+" cannot fetch the keys for logins ("+n.KeysProblem+"): check the setting auth, and the issuer")
 	}
+	if n.Stopping {
+		out = append(out, n.Name+" is stopping, and first waits for its moves and tasks")
+	}
 	if n.IgnoresAuth {
 		out = append(out, n.Name+" ignores the setting auth, because its program has its own Authorize")
 	}

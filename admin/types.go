@@ -157,6 +157,8 @@ type NodeStatus struct {
 	// DifferingSettings names the settings for which the node was started with another value than the cluster has. The
 	// node follows the cluster.
 	DifferingSettings []string `json:"differing_settings,omitempty"`
+	// Stopping is set while the node shuts down or leaves.
+	Stopping bool `json:"stopping,omitempty"`
 	// IgnoresAuth is set if the cluster has keys for logins, and the node's program has its own hook instead.
 	IgnoresAuth bool `json:"ignores_auth,omitempty"`
 	// KeysProblem says why the node's last fetch of the key set in the setting auth has failed.

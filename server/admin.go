@@ -124,6 +124,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	if n.serves.Load() {
 		l.Backup = n.backupStatus()
 		n.cluster.FSM().View(func(st *store.Reader) { l.DifferingSettings = n.cfg.differingSettings(st) })
+		l.Stopping = n.departure.UnderWay()
 		l.KeysProblem = n.rules.KeysProblem()
 		l.IgnoresAuth = n.cfg.Authorize != nil && rules.NamesKeys(n.cluster.FSM().AccessRules().Find(wire.RuleAuth).GetValue())
 		c := n.server.Stats()

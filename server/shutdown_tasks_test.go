@@ -40,6 +40,11 @@ func TestSoleNodeBeginsTasksWhileItWaitsToStop(t *testing.T) {
 			t.Fatalf("the node has stopped before task %d began: %v", i, err)
 		}
 	}
+	op := c.Admin()
+	rig.Eventually(t, "the status shows the stop", func() bool {
+		st, err := op.Status(ctx)
+		return err == nil && st.Nodes[0].Stopping
+	})
 	close(finish)
 	rig.Must(t, <-stopped)
 }
