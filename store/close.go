@@ -56,7 +56,7 @@ func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 	case tx.AwaitsRecoveredClients() && !tx.ExpiredInOutage(s):
 		res.Code = wire.Code_RETRY
 	case c.GetAnnounce() && !tx.IsExpiryAnnounced(s):
-		announceExpiry(tx, s)
+		announceExpiry(tx, s, 0)
 	default:
 		endSession(tx, s, wire.Code_SESSION_EXPIRED, "session expired")
 		res.After = tx.Position()
@@ -69,10 +69,11 @@ const expiryHookUS = 60_000_000
 
 // announceExpiry postpones the end of an expired session by expiryHookUS, and sends the session a message that makes
 // its owner run the application's expiry hook. It leaves s.Change, the version of the owner's copy of the session, as
-// it is, because that copy does not include the end of the TTL.
-func announceExpiry(tx *state.Tx, s *state.Session) {
+// it is, because that copy does not include the end of the TTL. A cause other than 0 gives the hook the idempotency key of
+// an earlier announcement.
+func announceExpiry(tx *state.Tx, s *state.Session, cause uint64) {
 	s.ExpiresUS = state.SaturatingAdd(tx.TimeUS(), expiryHookUS)
-	enqueueMessage(tx, &wire.Message{To: s.ID, ExpiresUs: s.ExpiresUS})
+	enqueueMessage(tx, &wire.Message{To: s.ID, ExpiresUs: s.ExpiresUS, Cause: cause})
 }
 
 // endSession removes a session that was closed or has expired. It aborts the session's migration with the given note as

@@ -158,8 +158,12 @@ func applyDeliveryWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire
 		if d.GetFailure() != wire.Code_OK {
 			returnMessage(tx, s.Owner.Worker, m, d.GetFailure(), d.GetFailureText())
 		}
-		// The session ends after its expiry hook, unless the hook has set a timer, which stops the TTL.
-		if m.ExpiresUs != 0 && m.ExpiresUs == s.ExpiresUS {
+		// The session ends after its expiry hook, unless the hook has set a timer, which stops the TTL, or has had no space.
+		switch code := d.GetFailure(); {
+		case m.ExpiresUs == 0 || m.ExpiresUs != s.ExpiresUS:
+		case code == wire.Code_BUDGET_EXCEEDED, code == wire.Code_QUOTA_EXCEEDED, code == wire.Code_INBOX_FULL:
+			announceExpiry(tx, s, cmp.Or(m.Cause, m.Id))
+		default:
 			endSession(tx, s, wire.Code_SESSION_EXPIRED, "session expired")
 		}
 	}

@@ -99,9 +99,9 @@ func (a *activation) awaitReturn(m handler.Member, until time.Duration) {
 // session has recorded. It first offers a Write that marks the due hooks as pending, and then the hooks one by one.
 type presenceSource struct{}
 
-// presenceLane is the key under which join and leave hooks back off after a failure. Leave hooks that may wait for free
-// space have their own key, so that they do not delay joins.
-type presenceLane struct{ mayWait bool }
+// presenceLane is the key under which join and leave hooks back off after a failure. Each leave hook that may wait for
+// free space has its own key, so that it delays no other hook.
+type presenceLane struct{ absentMember string }
 
 func (presenceSource) hasWork(s *session) bool {
 	p := &s.act.presence
@@ -144,7 +144,10 @@ func (src presenceSource) offer(b *batch) {
 				continue
 			}
 			// Nothing waits while its member is attached, because the member's calls must follow the join.
-			l := presenceLane{mayWait: !joining && !slices.Contains(attached, handler.MemberOf(m))}
+			var l presenceLane
+			if !joining && !slices.Contains(attached, handler.MemberOf(m)) {
+				l.absentMember = m.Id
+			}
 			if !joining && s.isSavingMemory() {
 				s.wakeAfter(savePoll)
 			} else if s.isReady(l) {
@@ -235,8 +238,8 @@ func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.Ap
 	if !m.Joining {
 		r.origin, r.method = handler.FromLeave, "OnLeave"
 	}
-	if l.mayWait {
-		r.policy = &hookPolicy
+	if l.absentMember != "" {
+		r.policy = &leavePolicy
 	}
 	r.event.inApp = apps.Takes(r.origin)
 	if hooks := s.w.app.Hooks(); !r.event.inApp && (m.Joining && !hooks.Join || !m.Joining && !hooks.Leave) {

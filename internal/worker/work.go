@@ -79,9 +79,10 @@ const (
 	// longest pause for a request whose app cannot be reached.
 	workRetry    = time.Second
 	workRetryMax = time.Minute
-	// hookSpaceWait is how long a hook is retried while its Write is refused for lack of space. The wait is bounded,
-	// because the hooks of two sessions could each wait for space in the other's inbox.
-	hookSpaceWait = 30 * time.Second
+	// hookSpaceWait is how long a hook blocks its session's inbox while its Write is refused for lack of space. The wait is
+	// bounded, because the hooks of two sessions could each wait for space in the other's inbox. It is well within the
+	// minute that an expiry hook has.
+	hookSpaceWait = 15 * time.Second
 )
 
 var (
@@ -95,8 +96,12 @@ var (
 	// joinPolicy is the policy for join hooks, and for other changes to the record of members that a client's calls
 	// wait for. It never waits for free space, because that would block those calls.
 	joinPolicy = policy{comesFirst: true, recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetry}
-	// hookPolicy is the policy for hooks that have nobody to report a refusal to, such as a leave hook. They are
-	// retried for up to hookSpaceWait if space is lacking.
+	// leavePolicy is the policy for the leave hook of a member who is away. It waits for space without a limit.
+	leavePolicy = policy{
+		noSpaceCodes: hookPolicy.noSpaceCodes, spaceWait: math.MaxInt64, recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
+	}
+	// hookPolicy is the policy for the hooks in the inbox. After hookSpaceWait, a returned message is kept as failed work,
+	// and the store announces an expiry again.
 	hookPolicy = policy{
 		noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_INBOX_FULL}, spaceWait: hookSpaceWait,
 		recordsRefusal: true, pauseMin: workRetry, pauseMax: 5 * workRetry,
