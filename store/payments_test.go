@@ -149,13 +149,66 @@ func TestWorkOfAGuestAtTheQuota(t *testing.T) {
 	h.wantBytes("eve", 2*userQuota)
 	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, sized("more", 1000), alarm))
 	h.refuse(wire.Code_QUOTA_EXCEEDED, run(task, sized("more", userQuota/4+1000))) // alarms have left her only the reserve
-	h.ok(run(alarm, sized("clock", 2*userQuota), alarm)) // it adds nothing
+	h.ok(run(alarm, sized("clock", 2*userQuota), alarm))                           // it adds nothing
+}
 
-	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, sized("large", 2*closingAllowance)))
-	for i := range userQuota / 2 / closingAllowance {
-		h.ok(run(alarm, sized(fmt.Sprint("sold", i), closingAllowance)))
+// alarmOf sets an alarm, and returns the Write of its handler.
+func (h *harness) alarmOf(user string, change *wire.Change) *wire.Command {
+	set := []*wire.TimerChange{{Id: &wire.TimerID{Name: "clock"}}}
+	h.ok(h.hookCmd(func(w *wire.Write) { w.Timers = set }))
+	h.tick(second)
+	c := causedBy(user, h.ranCmd("s", "clock", change))
+	c.GetWrite().Timers = set
+	if user == "" {
+		c.GetWrite().User = []byte(wire.UnknownUser)
 	}
-	h.refuse(wire.Code_QUOTA_EXCEEDED, run(alarm, sized("more", closingAllowance)))
+	return c
+}
+
+func TestFullGuestStopsNeitherClockNorLeaveHook(t *testing.T) {
+	h := newRoom(t)
+	h.ok(h.changeBy("eve", sized("eve", userQuota)))
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: userQuota / 10}}))
+	h.ok(h.alarmOf("eve", sized("round", 8000)))
+	leave := causedBy("eve", h.memberCmd("eve", true))
+	leave.GetWrite().Changes = []*wire.Change{sized("left", 8000)}
+	h.ok(leave)
+	h.wantBytes("eve", userQuota+16_000)
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.alarmOf("eve", sized("more", 1000)))
+}
+
+func TestWorkForWhichNobodyPaysIsBounded(t *testing.T) {
+	h := newHarness(t)
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: userQuota}}))
+	h.openShared("s", "w1")
+	h.ok(h.changeBy("", sized("of the back end", 3*userQuota)))
+	h.ok(h.alarmOf("", sized("versions", 2*userQuota)))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.alarmOf("", sized("more", 1000)))
+	h.ok(h.changeBy("", sized("more", 1000)))
+}
+
+func TestAlarmsLeaveTheLastEighthToCalls(t *testing.T) {
+	h := newRoom(t)
+	h.ok(commandOf(&wire.SetLimits{DiskBudget: userQuota}))
+	h.ok(h.alarmOf("ada", sized("versions", userQuota*8/10)))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, h.alarmOf("ada", sized("more", userQuota/10)))
+	h.ok(h.changeBy("bob", sized("call", userQuota/10)))
+	h.ok(h.alarmOf("bob", sized("reminder", 1000)))
+}
+
+func TestFullUsersSessionIsArchivedAtItsExpiry(t *testing.T) {
+	h, ada := newRoom(t), wire.UserKey("ada").Encode()
+	cart := sized("cart", userQuota*9/10)
+	h.ok(h.changeBy("ada", cart))
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 1}}))
+	h.tick(2 * ttl)
+	h.open("archive", "w1")
+	h.ok(with(h.expireCmd("s"), func(c *wire.Command) { c.GetExpire().Announce = true }))
+	h.ok(h.deliverCmd("s", func(w *wire.Write) {
+		w.Sends = []*wire.Message{{To: "archive", Method: "m", Payload: cart.Value, User: ada}}
+	}))
+	h.ok(h.deliverCmd("archive", func(w *wire.Write) { w.User, w.Changes = ada, []*wire.Change{cart} }))
+	h.wantBytes("ada", userQuota*9/10)
 }
 
 func TestMessagesCountForTheirUser(t *testing.T) {

@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"math"
-	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
@@ -22,10 +21,13 @@ const (
 	backgroundLimit eighths = 16
 	// replyLimit applies to Writes that store nothing, but have a reply, pushes or a few small messages.
 	replyLimit eighths = 17
-	// lastAlarmLimit applies to a guest's alarm that adds little and sets no further alarm. No other Write reaches it, so
-	// a bidder who fills her quota does not keep an auction from closing.
-	lastAlarmLimit eighths = 20
+	// allowanceSendLimit applies to the messages of work that lives on workAllowance, which cannot bound what they store.
+	allowanceSendLimit eighths = 20
 )
+
+// workAllowance returns how much a session's own work can store for one payer although space is short, so that a clock
+// goes on, an auction closes and a seat is freed.
+func workAllowance(quota uint64) int { return int(min(max(16<<10, quota/4096), math.MaxInt32)) }
 
 // of returns so many eighths of a caller's quota, in bytes.
 func (n eighths) of(a state.Allowance) int64 {
@@ -59,6 +61,8 @@ type payer struct {
 	limit eighths        // for a Write that stores something
 	// isOwn is set if the bytes count in Usage.OwnBytes, and may use ownReserve.
 	isOwn bool
+	// isSessionWork is set for an alarm, a leave hook, a tick, a signal or a save, which any member may have caused.
+	isSessionWork bool
 }
 
 // choosePayer sets p.payer.
@@ -66,7 +70,7 @@ func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 	user, timer := wire.DecodeCallerKey(c.GetUser()), c.GetTimer().GetId()
 	isAlarm := timer != nil && !timer.IsTask()
 	isLeave := len(c.GetMembers()) > 0 && c.GetMembers()[0].GetDelete()
-	p.payer = payer{limit: callLimit, isOwn: !isAlarm && c.GetDelivery() == nil}
+	p.payer = payer{limit: callLimit, isOwn: !isAlarm && !isLeave && c.GetDelivery() == nil}
 	if timer != nil || isLeave || c.GetDelivery() != nil || c.GetNode().GetReport() != nil {
 		p.payer.limit = backgroundLimit
 	}
@@ -77,12 +81,7 @@ func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
 	default:
 		p.payer = payer{limit: callLimit}
 	}
-}
-
-// isLastAlarm reports whether a Write is that of an alarm, and sets no alarm.
-func isLastAlarm(c *wire.Write) bool {
-	setsAlarm := func(t *wire.TimerChange) bool { return !t.GetCancel() && !t.GetId().IsTask() && !t.GetId().IsStream() }
-	return c.GetTimer() != nil && !c.GetTimer().GetId().IsTask() && !slices.ContainsFunc(c.GetTimers(), setsAlarm)
+	p.payer.isSessionWork = string(c.GetUser()) == wire.UnknownUser || (isAlarm || isLeave) && (c.GetByOpener() || !user.IsZero())
 }
 
 // fitsQuota reports whether the payer can afford a Write that makes its session grow by so many bytes.
@@ -95,32 +94,65 @@ func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, gro
 	}
 	sent := 0
 	for _, m := range c.GetSends() {
-		if len(m.GetUser()) > 0 {
+		if len(m.GetUser()) > 0 || p.payer.isSessionWork {
 			sent += state.MessageCharge(m)
 		}
 	}
-	isEnding := s.Closing || c.GetClose()
-	if isEnding { // only its messages outlast the session
+	isEnding := s.Closing || c.GetClose() || sent > 0 && isExpiry(tx, s, c)
+	if s.Closing { // only its messages outlast the session
 		bytes = 0
+	} else if isEnding {
+		bytes = -s.StoredBytes()
 	}
 	bytes += sent
 	if bytes <= 0 {
 		return true
 	}
-	limit := p.payer.limit
-	sendsLittle := sent == 0 || fitsClosingAllowance(tx, c)
-	if isEnding || p.stored <= 0 && sendsLittle {
-		limit = replyLimit
-	}
-	if isGuest && bytes <= closingAllowance && isLastAlarm(c) {
-		limit = lastAlarmLimit
-	}
 	a := tx.Allowance(p.payer.guest)
 	if !isGuest {
 		a = tx.OpenerAllowance(s)
 	}
+	limit := p.payer.limit
+	sendsLittle := sent == 0 || fitsClosingAllowance(tx, c)
+	if isEnding || p.stored <= 0 && sendsLittle {
+		limit = replyLimit
+	} else if limit > callLimit && takesLastEighth(tx, bytes) {
+		limit = callLimit
+	}
+	if p.payer.isSessionWork && !isEnding {
+		return p.fitsSessionWork(tx, s, a, limit, bytes, sent)
+	}
 	return fitsLimit(a, bytes, limit) || p.payer.isOwn && sendsLittle && fitsReserve(a, bytes) ||
 		c.GetDelivery() != nil && (isGuest || c.GetByOpener()) && fitsDelivery(a, bytes, tx.Inbox(s.ID, 0, 1)[0])
+}
+
+// isExpiry reports whether a Write is that of an expiry hook, and lets its session end.
+func isExpiry(tx *state.Tx, s *state.Session, c *wire.Write) bool {
+	return c.GetDelivery() != nil && len(c.GetTimers()) == 0 && tx.Inbox(s.ID, 0, 1)[0].GetExpiresUs() != 0
+}
+
+// takesLastEighth reports whether so many more bytes would reach into the part of the disk budget that is kept for calls.
+func takesLastEighth(tx *state.Tx, bytes int) bool {
+	used, budget := tx.DiskBudget()
+	return used+uint64(bytes) > budget-budget/8
+}
+
+// fitsSessionWork is the end of fitsQuota for a session's own work. Its payer need not be its cause, so the payer's quota
+// neither bounds it enough, nor may stop it at once. sent is the part of bytes that is due to messages.
+func (p *writePlan) fitsSessionWork(tx *state.Tx, s *state.Session, a state.Allowance, limit eighths, bytes, sent int) bool {
+	fits, users := fitsLimit(a, bytes, limit), state.Allowance{Quota: tx.Cluster().GetIdentityQuota()}
+	if users.Quota.GetBytes() == 0 || fits && p.stored <= 0 && sent == 0 {
+		return fits
+	}
+	held := tx.ImposedBytes(s, p.payer.guest) + bytes
+	isSmall := held <= workAllowance(users.Quota.GetBytes())
+	switch {
+	case takesLastEighth(tx, bytes):
+		return fits && isSmall && sent == 0
+	case a.Quota == nil:
+		return p.stored <= 0 || int64(held) <= backgroundLimit.of(users)
+	}
+	return fits || isSmall && !p.payer.guest.IsZero() && fitsLimit(a, sent, allowanceSendLimit)
 }
 
 // fitsDelivery keeps a user who is full from losing a message that was accepted, such as a bill. Its handler can always
@@ -138,7 +170,9 @@ func (p *writePlan) fitsTokenQuota(tx *state.Tx, s *state.Session, grown int) bo
 // charge books an applied Write, which has added so many bytes to Session.StoredBytes.
 func (p *writePlan) charge(tx *state.Tx, s *state.Session, stored int) {
 	if p.payer.guest.IsZero() {
-		tx.ChargeOpener(s, stored, p.payer.isOwn)
+		// What a back end stores in its own session must not stop that session's alarms.
+		isOfBackend := s.Identity == "" && !p.payer.isSessionWork && stored > 0
+		tx.ChargeOpener(s, stored, p.payer.isOwn || isOfBackend)
 		return
 	}
 	pending := min(p.grown-p.stored-p.unread, max(0, s.UnpaidPendingBytes()))

@@ -82,3 +82,7 @@ func (t *Timer) Caller() CallerKey {
 
 // Caller returns the user or the anonymous address for whom the message counts, or the zero key.
 func (m *Message) Caller() CallerKey { return DecodeCallerKey(m.GetUser()) }
+
+// UnknownUser is the value of Write.user for a tick, a signal, a save, an alarm or a leave hook that names no user. Unlike
+// the work of a back end, any member may have caused it. It decodes as the zero key.
+const UnknownUser = "\x00"

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
 // meteredLink is a Link whose client may have a rate limit. rpcnet.Meter documents the methods.
@@ -83,11 +84,16 @@ func (b *batch) userOf(r *request) wire.CallerKey {
 
 // nameUser records in a Write, and in the alarms, tasks and messages that it makes, for whom they count. Messages
 // without a user count for the session's opener, so that a tick or a hook cannot store beyond all quotas.
-func (b *batch) nameUser(w *wire.Write, user wire.CallerKey) {
+func (b *batch) nameUser(w *wire.Write, r *request) {
+	user := b.userOf(r)
 	for _, m := range w.GetSends() {
 		m.User = cmp.Or(user, wire.UserKey(b.act.opener)).Encode()
 	}
 	if user.IsZero() {
+		isAlarm := w.GetTimer() != nil && !w.GetTimer().GetId().IsTask()
+		if isAlarm || r.origin == handler.FromLeave || r.method == wire.RoomCallMethod {
+			w.User = []byte(wire.UnknownUser)
+		}
 		return
 	}
 	w.ByOpener = user == wire.UserKey(b.act.opener)

@@ -190,7 +190,7 @@ func (b *batch) addWrite(r *request, w *wire.Write) {
 		w.Reply = nil
 		w.Close = w.Close || b.isClosing // so that a full quota does not keep a session from ending (S9)
 	}
-	b.nameUser(w, b.userOf(r))
+	b.nameUser(w, r)
 	w.Digest = wire.Digest(w)
 	written := handler.EffectBytes(w) + w.SharedBytes()
 	b.s.w.chargeWrites(r, written)

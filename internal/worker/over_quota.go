@@ -59,7 +59,7 @@ func (b *batch) noteOverQuota(r *request, code wire.Code) {
 		return
 	}
 	user := b.userOf(r)
-	if r.report != nil || slices.Contains(r.policy.noSpaceCodes, code) {
+	if r.report != nil || r.method == wire.RoomCallMethod || slices.Contains(r.policy.noSpaceCodes, code) {
 		b.noteQuotaWait(user)
 	}
 	if r.usesMemory && !user.IsZero() {
@@ -78,7 +78,11 @@ func (b *batch) noteQuotaWait(user wire.CallerKey) {
 	if user.Kind == wire.CallerUser {
 		payer = strconv.Quote(user.Name)
 	}
-	text := fmt.Sprintf("work in session %q waits for the quota of %s, or of the session's API token", b.s.id, payer)
+	text := fmt.Sprintf(
+		"work in session %q waits for the quota of %s or of the session, or for an eighth of the disk budget to be free",
+		b.s.id,
+		payer,
+	)
 	b.s.w.quotaWait.Store(&quotaWait{text, b.s.w.cfg.Clock.Now()})
 }
 

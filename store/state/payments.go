@@ -95,6 +95,16 @@ func (r *Reader) CanPay(s *Session, c wire.CallerKey) bool {
 	return hasQuota && c != s.Opener() && (s.payers < payersMax || r.findPayment(s, c).exists())
 }
 
+// ImposedBytes returns what a guest pays in a session beyond Usage.OwnBytes. For the zero key it returns the stored bytes
+// of that kind for which no guest pays.
+func (r *Reader) ImposedBytes(s *Session, guest wire.CallerKey) int {
+	if guest.IsZero() {
+		return min(s.imposedBytes, s.StoredBytes()-s.paidBytes)
+	}
+	p := r.findPayment(s, guest)
+	return p.bytes - p.own + p.pending
+}
+
 // pay adds to the payment of add.payer. It returns the change of the payment's bytes, which never fall below zero.
 func (tx *Tx) pay(s *Session, add payment) int {
 	if add.bytes == 0 && add.unread == 0 && add.pending == 0 {
