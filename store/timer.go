@@ -59,7 +59,7 @@ func timerGrowth(edits []timerEdit) (count, bytes int) {
 func mayAddTimers(tx *state.Tx, s *state.Session, c *wire.Write, added int) bool {
 	const few = 2 // a stream and its task
 	total := s.Timers() + added
-	if total <= wire.AlarmsMax/4*3 || total > wire.AlarmsMax || !s.Shared || len(c.GetUser()) == 0 {
+	if total <= wire.AlarmsMax/4*3 || total > wire.AlarmsMax || !s.Shared || wire.DecodeCallerKey(c.GetUser()).IsZero() {
 		return total <= wire.AlarmsMax
 	}
 	return tx.CountTimersOf(s, wire.DecodeCallerKey(c.GetUser()))+added <= few
