@@ -204,9 +204,11 @@ func TestFullUsersSessionIsArchivedAtItsExpiry(t *testing.T) {
 	h.tick(2 * ttl)
 	h.open("archive", "w1")
 	h.ok(with(h.expireCmd("s"), func(c *wire.Command) { c.GetExpire().Announce = true }))
+	h.ok(commandOf(&wire.SetLimits{DiskBudget: 1}))
 	h.ok(h.deliverCmd("s", func(w *wire.Write) {
 		w.Sends = []*wire.Message{{To: "archive", Method: "m", Payload: cart.Value, User: ada}}
 	}))
+	h.ok(commandOf(&wire.SetLimits{DiskBudget: 1 << 30}))
 	h.ok(h.deliverCmd("archive", func(w *wire.Write) { w.User, w.Changes = ada, []*wire.Change{cart} }))
 	h.wantBytes("ada", userQuota*9/10)
 }

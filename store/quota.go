@@ -98,7 +98,7 @@ func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, gro
 			sent += state.MessageCharge(m)
 		}
 	}
-	isEnding := s.Closing || c.GetClose() || sent > 0 && isExpiry(tx, s, c)
+	isEnding := s.Closing || c.GetClose() || len(c.GetUser()) == 0 && !c.GetByOpener() && isExpiry(tx, s, c)
 	if s.Closing { // only its messages outlast the session
 		bytes = 0
 	} else if isEnding {

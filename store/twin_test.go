@@ -935,6 +935,13 @@ func (w *twin) checkSpace(r, before *wire.SessionRow, c *wire.Write, old twinClu
 		}
 		return wire.Code_OK
 	}
+	if c.GetDelivery() != nil && len(c.Timers) == 0 && w.inbox(r.Id)[0].ExpiresUs != 0 { // it may send what its end frees
+		freed := uint64(2048+len(r.Id)+len(r.Identity)+len(r.Address)) + twinStoredBytes(before)
+		if over && !deletes && (used-w.cluster.BytesUsed > freed || !w.sendsLittle(c)) {
+			return wire.Code_BUDGET_EXCEEDED
+		}
+		return wire.Code_OK
+	}
 	deletes = deletes || r.Closing && w.sendsLittle(c)
 	if over && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return wire.Code_BUDGET_EXCEEDED

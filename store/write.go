@@ -256,9 +256,9 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 		return wire.Code_BUDGET_EXCEEDED
 	case isDeletion(tx, c), c.GetNode().GetRefused():
 	case s.Closing && fitsClosingAllowance(tx, c): // the session frees its space only after the close hooks of its streams
-	case tx.WouldExceedBudget(grown + sent):
+	case tx.WouldExceedBudget(grown+sent) && (sent > s.StoredBytes() || opensReceiver(tx, c) || !isExpiry(tx, s, c)):
 		return wire.Code_BUDGET_EXCEEDED
-	case !p.fitsQuota(tx, s, c, grown), !s.Closing && !c.GetClose() && !p.fitsTokenQuota(tx, s, grown):
+	case !p.fitsQuota(tx, s, c, grown), !s.Closing && !c.GetClose() && !p.fitsTokenQuota(tx, s, grown) && !isExpiry(tx, s, c):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
@@ -401,12 +401,16 @@ const closingAllowance = 8 << 10
 func fitsClosingAllowance(tx *state.Tx, c *wire.Write) bool {
 	sent := 0
 	for _, m := range c.GetSends() {
-		if m.GetOpen() != nil && !tx.HasSession(m.GetTo()) && tx.MissingSessionCode(m.GetTo()) != wire.Code_OTHER_CELL {
-			return false
-		}
 		sent += state.MessageCharge(m)
 	}
-	return sent <= closingAllowance
+	return sent <= closingAllowance && !opensReceiver(tx, c)
+}
+
+// opensReceiver reports whether a message of the Write must open its receiver in this cell.
+func opensReceiver(tx *state.Tx, c *wire.Write) bool {
+	return slices.ContainsFunc(c.GetSends(), func(m *wire.Message) bool {
+		return m.GetOpen() != nil && !tx.HasSession(m.GetTo()) && tx.MissingSessionCode(m.GetTo()) != wire.Code_OTHER_CELL
+	})
 }
 
 // deletesOnly reports whether the Write only deletes keys, items, its listing, or its session.
