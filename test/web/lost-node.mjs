@@ -38,10 +38,12 @@ async function startNodes(checkout) {
   const baton = async command => (await promisify(execFile)(bin, command.split(' '), { env })).stdout.trim()
   await baton(`pki init ${env.BATON_PKI}`)
   for (const name of names) await baton(`pki issue ${env.BATON_PKI} --name ${name} --host ${hostOf(name)}`)
+  const hasFlags = (await baton('start --help')).includes('--auth-audience') // an earlier build
+  const access = hasFlags ? '--auth anyone --web-origin *' : '--set auth=anyone,web-origins=*'
   const nodes = names.map(name => {
     const command = `netns exec ${name} ${bin} start --name ${name} --data ${dir}/${name} --profile lan
       --user-addr ${hostOf(name)}:7400 --mgmt-addr ${hostOf(name)}:7401 --join ${env.BATON_ADDR} --bootstrap-expect 3
-      --set auth=anyone --web --set web-origins=*`
+      --web ${access}`
     return spawn('ip', command.split(/\s+/), { env, stdio: 'ignore', detached: true })
   })
   await baton('status --wait-healthy 60s')

@@ -60,7 +60,7 @@ func (s *side) start(ctx context.Context, dir string, wrapper []string) error {
 		}
 		n.Args = slices.Concat([]string{"netns", "exec", m.name}, wrapper, []string{program}, n.Args)
 	}
-	if err := c.Run(ctx); err != nil {
+	if err := s.cluster.RunBuild(ctx, program); err != nil {
 		return err
 	}
 	return c.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {

@@ -4,7 +4,9 @@ package nodes
 import (
 	"context"
 	"fmt"
+	"os/exec"
 	"slices"
+	"strings"
 
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/test/bench/harness"
@@ -25,11 +27,32 @@ func Start(ctx context.Context, program, dir, profile string) (*Cluster, error) 
 	c.EnableWeb()
 	c.AddFlags("--set=spread=off")
 	c.SetProfile(profile)
-	if err := c.Run(ctx); err != nil {
+	cluster := &Cluster{Cluster: c}
+	if err := cluster.RunBuild(ctx, program); err != nil {
 		c.Close()
 		return nil, err
 	}
-	return &Cluster{Cluster: c}, nil
+	return cluster, nil
+}
+
+// RunBuild is Run for a program that may be an earlier build, in which the rules for logins are flags. An empty program
+// is this one.
+func (c *Cluster) RunBuild(ctx context.Context, program string) error {
+	if program == "" {
+		return c.Run(ctx)
+	}
+	help, err := exec.CommandContext(ctx, program, "start", "--help").CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("%s start --help: %w", program, err)
+	}
+	if strings.Contains(string(help), "--auth-audience") {
+		for _, n := range c.Nodes {
+			for i, arg := range n.Args {
+				n.Args[i] = strings.Replace(arg, "--set=auth", "--auth", 1)
+			}
+		}
+	}
+	return c.Run(ctx)
 }
 
 // Role is a node's place in its cluster. Work costs differently at the leader, so benchmarks place sessions by role.

@@ -94,7 +94,7 @@ func (s *side) start(ctx context.Context) error {
 	for _, n := range c.Nodes {
 		n.Args = slices.Concat(slowDisk(s.program), n.Args)
 	}
-	if err := c.Run(ctx); err != nil {
+	if err := s.cluster.RunBuild(ctx, s.program); err != nil {
 		return err
 	}
 	if s.reads, err = s.openLoad(ctx, readers, readRate, readBytes, nodes.Get()); err != nil {
