@@ -113,7 +113,8 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 		}
 	}
 	old := tx.Cluster()
-	if old.RedisBudget == l.redisBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS && old.ItemBytesMax == l.itemBytesMax &&
+	if old.RedisBudget == l.redisBudget && old.DiskBudget == l.diskBudget && old.LeaseUs == l.leaseUS &&
+		old.ItemBytesMax == l.itemBytesMax &&
 		old.EraseWithinUs == l.eraseWithinUS &&
 		proto.Equal(old.IdentityQuota, l.identity) &&
 		proto.Equal(old.AddressQuota, l.address) &&

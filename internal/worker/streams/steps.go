@@ -10,8 +10,8 @@ import (
 
 // Step is a Write that a stream needs. Exactly one of Release, Close, Park, TrimTo and Message is set.
 type Step struct {
-	Timer *wire.TimerID // has the stream's name, and its id as the key
-	Identity string // of the stream's client; set unless the step has a Message
+	Timer    *wire.TimerID // has the stream's name, and its id as the key
+	Identity string        // of the stream's client; set unless the step has a Message
 
 	// Release deletes the stream's list. It is the end of the stream if that is still open.
 	Release *wire.StreamEnd
