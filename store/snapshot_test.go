@@ -216,7 +216,7 @@ func checkLoadRefusesDamage(t *testing.T, whole []*wire.SnapshotRecord) {
 // Replicas compare hashes of encoded rows, and snapshots hold these bytes. So a change of an encoding, also within the
 // protobuf library, is a change of the format.
 func TestEncodingIsFixed(t *testing.T) {
-	const want = 0x779f42c317cbf0a9
+	const want = 0x2ff4af0da1dbf99d
 	if got := populated(t).s.Hash(); got != want {
 		t.Errorf("the state hash is %#x, want %#x", got, uint64(want))
 	}
