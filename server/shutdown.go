@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/internal/worker/task"
 )
 
 const (
@@ -57,10 +58,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		n.cfg.Log.Warn("the node stops with sessions", "why", err)
 		err = nil
 	}
-	if n.departure.IsSoleWorker() { // no other node would begin the tasks that become due meanwhile
-		n.awaitTasks(ctx, graceEnds-soleTaskDrain-n.cfg.Clock.Now())
-	}
-	n.drainTasks(ctx, graceEnds-n.cfg.Clock.Now())
+	awaitTasks(ctx, n.tasks, graceEnds-n.cfg.Clock.Now(), n.cfg.Clock, n.cfg.Log)
 	n.web.drain(ctx)
 	n.departure.RecordUnfinishedDrain(ctx, drainErr)
 	n.awaitVoteChanges(ctx)
@@ -206,30 +204,20 @@ func (n *Node) Leave(ctx context.Context) error {
 // Left reports whether the node has left the cluster: see Leave.
 func (n *Node) Left() bool { return n.departure.HasLeft() }
 
-// soleTaskDrain is the last part of Config.TaskGrace, in which a cell's only worker begins no further attempts.
-const soleTaskDrain = 10 * time.Second
-
-// drainTasks lets no further attempt begin, and waits for the running ones for at most grace.
-func (n *Node) drainTasks(ctx context.Context, grace time.Duration) {
-	n.tasks.Drain()
-	n.awaitTasks(ctx, grace)
-	if running := n.tasks.Stats().Running; running > 0 {
-		n.cfg.Log.Warn("tasks are cut off, and continue from their checkpoints", "tasks", running)
-	}
-}
-
-// awaitTasks waits until no attempt runs on the node, for at most limit.
-func (n *Node) awaitTasks(ctx context.Context, limit time.Duration) {
-	running := n.tasks.Stats().Running
-	if running == 0 || limit <= 0 {
+// awaitTasks waits until a node's attempts have ended, for at most grace.
+func awaitTasks(ctx context.Context, tasks *task.Runner, grace time.Duration, clock env.Clock, log *slog.Logger) {
+	tasks.Drain()
+	running := tasks.Stats().Running
+	if running == 0 {
 		return
 	}
-	n.cfg.Log.Info("waiting for tasks to finish", "tasks", running, "for", limit)
+	log.Info("waiting for tasks to finish", "tasks", running, "for", max(grace, 0))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer n.cfg.Clock.AfterFunc(limit, cancel).Stop()
+	defer clock.AfterFunc(grace, cancel).Stop()
 	select {
-	case <-n.tasks.Idle():
+	case <-tasks.Idle():
 	case <-ctx.Done():
+		log.Warn("tasks are cut off, and continue on other nodes from their checkpoints", "tasks", tasks.Stats().Running)
 	}
 }

@@ -84,7 +84,7 @@ const (
 
 // Leave drains the node, lets its tasks finish, and returns when it has been removed from the cluster. After an error the node serves on.
 func (d *Departure) Leave(ctx context.Context) error {
-	if d.IsSoleWorker() || len(d.cfg.Cluster.Servers()) < 2 {
+	if d.isSoleWorker() || len(d.cfg.Cluster.Servers()) < 2 {
 		return wire.Errorf(wire.Code_NO_TARGET, "node %s is the last of its cluster: stop it instead", d.cfg.Name)
 	}
 	drained := d.isDrained()
@@ -202,7 +202,7 @@ const removeTimeout = 10 * time.Second
 // drain moves this node's sessions to other nodes. With untilRegister the node accepts
 // sessions again after its next start. It returns JOB_NOT_DONE if sessions remain.
 func (d *Departure) drain(ctx context.Context, by string, untilRegister bool) error {
-	if d.IsSoleWorker() || d.cfg.Incarnation() == 0 {
+	if d.isSoleWorker() || d.cfg.Incarnation() == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -311,7 +311,7 @@ func (d *Departure) notDrainedError(why string) error {
 // awaitDrained waits until the node owns no session, or the drain stops making progress.
 func (d *Departure) awaitDrained(ctx context.Context, job uint64) error {
 	left, since := d.CountOwned(), d.cfg.Clock.Now()
-	for left > 0 && !d.IsSoleWorker() {
+	for left > 0 && !d.isSoleWorker() {
 		why := d.drainEndReason(job)
 		if why == "" && d.cfg.Clock.Now()-since >= drainStall {
 			why = "none could be moved for " + drainStall.String()
@@ -352,8 +352,8 @@ func (d *Departure) CountOwned() (count int) {
 	return count
 }
 
-// IsSoleWorker reports whether no other node could take over this node's sessions.
-func (d *Departure) IsSoleWorker() bool {
+// isSoleWorker reports whether no other node could take over this node's sessions.
+func (d *Departure) isSoleWorker() bool {
 	sole := true
 	d.cfg.Cluster.FSM().View(func(st *store.Reader) {
 		for _, r := range st.Workers() {
