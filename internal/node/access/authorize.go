@@ -40,6 +40,8 @@ type AuthRequest struct {
 	// IdentityTag is the wire.IdentityTag that the client has got at its first admission, or empty. Config.Authorize does
 	// not see it.
 	IdentityTag string
+
+	isForMove bool // renewForMove confirms the node's state itself
 }
 
 // ValidIdentity reports whether a client may have this name.
@@ -203,19 +205,26 @@ func (a *Authorizer) renewWithAnswer(ctx context.Context, r AuthRequest, last *w
 // nil if last is nil. The authorization never stops the move: a refused client
 // gets an expired grant, and receives the error when it attaches again. If the
 // authorization is unavailable, the client keeps its last grant, and must attach
-// again if that lacks its claims.
+// again if that lacks its claims. A node that cannot confirm its state grants
+// nothing new, but a refusal still counts there.
 func (a *Authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire.Grant) *wire.Grant {
 	if last == nil {
 		return nil
 	}
+	confirming, stop := context.WithTimeout(ctx, moveAuthorizeTime)
+	isConfirmed := last.GetByToken() || a.cfg.ConfirmState(confirming) == nil
+	stop()
 	ctx, cancel := context.WithTimeout(ctx, moveAuthorizeTime)
 	defer cancel()
+	r.isForMove = true
 	r.Permission = baton.Permission(last.GetRequested())
 	r.Login = last.GetLogin() != nil // whatever the client says: without its answer, no expulsion would reach a login
 	g, err := a.renewWithAnswer(ctx, r, last)
 	switch {
 	case err == nil && g.GetAllowed() != wire.Permission_PERMISSION_LISTEN:
-		return g
+		if isConfirmed {
+			return g
+		}
 	case err == errOtherClaims, !wire.CodeOf(err).Retryable():
 		last.ExpiresUs = 1
 	}
@@ -224,8 +233,10 @@ func (a *Authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire
 
 // CheckCredentials verifies a client's credentials. All errors are *wire.Error.
 func (a *Authorizer) CheckCredentials(ctx context.Context, r AuthRequest) (who ingress.Admission, err error) {
-	if err := a.cfg.ConfirmState(ctx); err != nil {
-		return who, wire.AsError(err)
+	if !r.isForMove {
+		if err := a.cfg.ConfirmState(ctx); err != nil {
+			return who, wire.AsError(err)
+		}
 	}
 	lockOut := a.cfg.Identity.Succession().Tag()
 	if pki.IsOpenToken(r.Credentials) {
