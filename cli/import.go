@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// importsAtOnce is how many small sessions are under way, so that they share commits. A larger session than
-	// importSmallBytes has no other large one beside it, which bounds the memory.
+	// importsAtOnce is how many small sessions are under way, so that they share commits. Sessions larger than
+	// importSmallBytes are imported one at a time, which bounds the memory.
 	importsAtOnce    = 64
 	importSmallBytes = 128 << 10
 	// At importRateMin, none of those sessions waits so long that the cluster drops it.

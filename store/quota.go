@@ -137,8 +137,8 @@ func takesLastEighth(tx *state.Tx, bytes int) bool {
 	return used+uint64(bytes) > budget-budget/8
 }
 
-// fitsSessionWork is the end of fitsQuota for a session's own work. Its payer need not be its cause, so the payer's quota
-// neither bounds it enough, nor may stop it at once. sent is the part of bytes that is due to messages.
+// fitsSessionWork reports whether an alarm, a hook, a tick, a signal or a save may add so many bytes, of which sent are
+// messages. Another member may have caused that work, so it has an allowance and limits beside its payer's quota.
 func (p *writePlan) fitsSessionWork(tx *state.Tx, s *state.Session, a state.Allowance, limit eighths, bytes, sent int) bool {
 	fits, users := fitsLimit(a, bytes, limit), state.Allowance{Quota: tx.Cluster().GetIdentityQuota()}
 	if users.Quota.GetBytes() == 0 || fits && p.stored <= 0 && sent == 0 {
