@@ -104,6 +104,7 @@ func (l *PushLog) after(r table.Readable, seq uint64) iter.Seq[*push] {
 	if seq >= l.Last || l.all.Count == 0 {
 		return func(func(*push) bool) {}
 	}
+	seq = max(seq, l.Last-uint64(l.all.Count)) // on disk, a scan from an earlier seq would step over each deleted push
 	return pushes.In(&l.rows).Scan(r, table.Range{From: table.NewKey().Uint(seq + 1)})
 }
 
