@@ -91,9 +91,12 @@ async def open_cut(tx, s):
 
 @talk.task(attempts=2, timeout=5, backoff=0.1)
 async def stall(t):
-    """Sends five more numbers, and returns when its attempt is cut off."""
+    """Sends five more numbers, and returns when its attempt is cut off.
+
+    It stops at ten, because each new checkpoint restarts the count of attempts.
+    """
     first = (t.resume or 0) + 1
-    for n in range(first, first + 5):
+    for n in range(first, min(first + 5, 11)):
         await t.stream(t.key).send({"n": n}, n)
     with contextlib.suppress(asyncio.CancelledError):
         await asyncio.Future()

@@ -19,10 +19,13 @@ function closeWithOutcome(tx, { key, error }) {
 /** Returns a task's function that returns normally when its attempt is cut off, as if its work were complete. */
 const ignoringAbort = run => (t, input) => run(t, input).catch(error => t.signal.aborted || Promise.reject(error))
 
-/** Sends five more numbers, and then waits until the attempt is cut off. */
+/**
+ * Sends five more numbers, and then waits until the attempt is cut off. It stops at ten, because each new checkpoint
+ * restarts the count of attempts.
+ */
 async function sendFiveAndWait(t) {
   const first = (t.resume ?? 0) + 1
-  for (let n = first; n < first + 5; n++) await t.stream(t.key).send({ n }, n)
+  for (let n = first; n < first + 5 && n <= 10; n++) await t.stream(t.key).send({ n }, n)
   await sleep(3_600_000, undefined, { signal: t.signal })
 }
 
