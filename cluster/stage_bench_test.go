@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"io"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -34,13 +33,4 @@ func BenchmarkStageAppend(b *testing.B) {
 			rig.Must(b, closer.Close())
 		})
 	}
-}
-
-// memoryDisk keeps nothing: what is left of the rate with it is what the disk
-// costs.
-type memoryDisk struct{}
-
-func (memoryDisk) Open(string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
-	mem := raft.NewInmemStore()
-	return mem, mem, raft.NewInmemSnapshotStore(), io.NopCloser(nil), nil
 }

@@ -1,15 +1,12 @@
 package server_test
 
 import (
-	"net"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
@@ -112,56 +109,4 @@ func TestSpreadingEndsNoStream(t *testing.T) {
 		}
 	}
 	rig.Must(t, ctx.Err())
-}
-
-// distantNetwork delays each packet that a client sends by a round trip.
-type distantNetwork struct {
-	env.OSNetwork
-	roundTrip time.Duration
-}
-
-type delayedPacket struct {
-	data []byte
-	to   net.Addr
-	due  time.Time
-}
-
-type distantConn struct {
-	net.PacketConn
-	roundTrip time.Duration
-	packets   chan delayedPacket
-	closed    chan struct{}
-}
-
-func (n distantNetwork) ListenPacket(addr string) (net.PacketConn, error) {
-	inner, err := n.OSNetwork.ListenPacket(addr)
-	if err != nil {
-		return nil, err
-	}
-	c := &distantConn{inner, n.roundTrip, make(chan delayedPacket, 4096), make(chan struct{})}
-	go func() {
-		for {
-			select {
-			case p := <-c.packets:
-				time.Sleep(time.Until(p.due))
-				_, _ = inner.WriteTo(p.data, p.to) // a packet may be lost
-			case <-c.closed:
-				return
-			}
-		}
-	}()
-	return c, nil
-}
-
-func (c *distantConn) WriteTo(data []byte, to net.Addr) (int, error) {
-	select {
-	case c.packets <- delayedPacket{append([]byte(nil), data...), to, time.Now().Add(c.roundTrip)}:
-	default:
-	}
-	return len(data), nil
-}
-
-func (c *distantConn) Close() error {
-	close(c.closed)
-	return c.PacketConn.Close()
 }

@@ -28,12 +28,5 @@ func (w *twin) sleep(c *wire.Sleep) *wire.Result {
 	return code(wire.Code_OK)
 }
 
-func twinItemBytes(r *wire.SessionRow) (n uint64) {
-	for _, l := range r.Collections {
-		n += l.Bytes
-	}
-	return n
-}
-
 // lacksSpace reports whether n more bytes exceed the disk budget.
 func (w *twin) lacksSpace(n uint64) bool { return w.cluster.BytesUsed+n > w.cluster.DiskBudget }
