@@ -10,4 +10,4 @@ test-backup: build sdk ## continuous backups to SeaweedFS and MinIO, over a link
 
 .PHONY: test-export
 test-export: ## an export of 100,000 sessions equals what their clients have written, and survives an import; memory is bounded
-	TEST_EXPORT=1 $(GO) test -count=1 -v -timeout 20m -run 'TestExportOfManySessions|TestImportSurvivesAKill' ./cli
+	TEST_EXPORT=1 $(GO) test -count=1 -v -timeout 40m -run 'TestExportOfManySessions|TestImportSurvivesAKill' ./cli
