@@ -42,7 +42,7 @@ func smallID(i int) string      { return fmt.Sprint("user-", i) }
 func largeID(i int) string      { return fmt.Sprint("chat-", i) }
 func secretOf(id string) []byte { return random(32, id, -1) }
 
-// retryUntilAccepted repeats fn while the cluster refuses it for a reason that passes: sessions must first fall asleep, or the
+// retryUntilAccepted repeats fn while the cluster refuses it for a reason that passes: a node is overloaded, or its
 // disk must catch up.
 func retryUntilAccepted(ctx context.Context, fn func() error) error {
 	for {
