@@ -32,7 +32,7 @@ var (
 )
 
 func newMux() *handlers.Mux {
-	mux := handlers.KV()
+	mux := handlers.InternalKV()
 	handlers.Handle(mux, add, func(tx *handlers.Tx, n int64) (int64, error) { return tx.Incr("n", n) })
 	handlers.HandleRead(mux, double, func(_ *handlers.View, n int64) (int64, error) { return 2 * n, nil })
 	handlers.Handle(mux, refuse, func(_ *handlers.Tx, text string) (struct{}, error) {

@@ -3,6 +3,7 @@ package handlers
 import (
 	"bytes"
 	"strconv"
+	"strings"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/kv"
@@ -11,6 +12,7 @@ import (
 // KV returns a Mux with the built-in key-value methods. More methods may be
 // added to it. Every client can read and write all keys of its session,
 // including the keys that your handlers use, but not the state of an app.
+// If your clients are users, begin with [InternalKV] instead.
 func KV() *Mux {
 	m := NewMux()
 	m.handleQuickRead(kv.MethodGet, kvGet)
@@ -34,6 +36,16 @@ func KV() *Mux {
 	m.Handle(kv.MethodPush, func(tx *Tx, p []byte) ([]byte, error) { return nil, tx.Push(p) })
 	for _, method := range m.methods {
 		method.Builtin = true
+	}
+	return m
+}
+
+// InternalKV is [KV] for back ends and operators. Its key-value methods are internal, as those of [Mux.HandleInternal]
+// are, so users reach the keys only through your handlers.
+func InternalKV() *Mux {
+	m := KV()
+	for name, method := range m.methods {
+		method.Internal = strings.HasPrefix(name, kv.MethodPrefix)
 	}
 	return m
 }

@@ -20,7 +20,7 @@ var version string
 
 func main() {
 	// The commands "session put" and "baton bench" call the key-value methods, which let each client
-	// write the keys of its session. If your handlers keep their state in keys, begin with handlers.NewMux instead.
+	// write the keys of its session. If your handlers keep their state in keys, begin with handlers.InternalKV instead.
 	mux := handlers.KV()
 	addHandlers := func(config *server.Config) error {
 		chat.Handle(mux, config.Name)
