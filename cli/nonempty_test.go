@@ -6,9 +6,15 @@ import "testing"
 func TestEmptyRestrictionIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{
-		"token create shop --prefix=", "token create shop --permission=", "token create shop --role=",
+		"token create shop --prefix=", "token create shop --permission=",
 		"token create --role open cart --identity=", "token create --role open cart --permission=",
 	} {
 		machine{}.expect(t, exitUsage, command, "it is empty")
 	}
+	machine{}.expect(t, exitUsage, "token create shop --role=", "want backend")
+}
+
+func TestSecondRestrictionIsRefused(t *testing.T) {
+	t.Parallel()
+	machine{}.expect(t, exitUsage, "token create shop --prefix cart: --prefix order:", "only one value")
 }

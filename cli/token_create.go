@@ -58,7 +58,7 @@ type tokenIssuer struct {
 var roleFlags = strings.Fields("prefix permission sessions bytes rate identity name nodes out")
 
 func newTokenCreateCmd(con *console) *cobra.Command {
-	c := tokenCreate{con: con, role: admin.RoleBackend}
+	c := tokenCreate{con: con}
 	cmd := &cobra.Command{
 		Use:   "create [NAME]",
 		Short: "Create a credential with a role",
@@ -74,7 +74,7 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 	}
 	c.cluster.addFlags(cmd)
 	f := cmd.Flags()
-	f.Var((*nonEmpty)(&c.role), "role", "backend, app, dashboard, open, join, read-only, backup or admin")
+	f.StringVar(&c.role, "role", admin.RoleBackend, "backend, app, dashboard, open, join, read-only, backup or admin")
 	f.DurationVar(&c.life, "ttl", 0, fmt.Sprintf("how long it is valid, at least 1s (default: open %v, join %v, an operator %.0fh)",
 		admin.OpenTokenLife, admin.JoinTokenLife, admin.OperatorLife.Hours()))
 	f.Var((*nonEmpty)(&c.prefix), "prefix", "API tokens: cover only the sessions whose ids begin with this text (default: all)")

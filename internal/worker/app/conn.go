@@ -303,6 +303,9 @@ func (c *conn) readHello() error {
 	c.processID = wire.Clip(hello.Process, labelBytesMax)
 	c.language = wire.Clip(hello.Language, labelBytesMax)
 	c.log = c.log.With("app", wire.Clip(hello.Name, labelBytesMax), "version", wire.Clip(hello.Version, labelBytesMax))
+	if len(c.serves) < len(c.types) {
+		c.log.Warn("the app's token does not cover all of its session types", "prefix", c.prefix)
+	}
 	return c.handleMessages(messages[1:])
 }
 

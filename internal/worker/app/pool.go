@@ -424,7 +424,7 @@ func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best 
 	case err == nil:
 		err = wire.Errorf(
 			wire.Code_NO_APP,
-			"no app that serves the session type %q is connected to node %s: check the id, and start the app",
+			"no app that serves the session type %q is connected to node %s: check the id and the prefix of the app's token, and start the app",
 			typ,
 			p.cfg.Self,
 		)
