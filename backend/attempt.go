@@ -121,7 +121,8 @@ func decodeError(url string, status int, body []byte) (temporary bool, _ error) 
 		// A proxy that is starting has no routes yet, and responds with 404.
 		temporary = status >= http.StatusInternalServerError || status == http.StatusNotFound ||
 			status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
-		return temporary, wire.Errorf(wire.Code_UNAVAILABLE, "HTTP status %d from %s is not Baton's response: check the URL", status, url)
+		return temporary, wire.Errorf(wire.Code_UNAVAILABLE,
+			"HTTP status %d from %s is not Baton's response: check the URL, and that your proxy reaches a node", status, url)
 	}
 	if e.AppCode != "" && e.AppCode != e.Message {
 		return false, wire.AppError(e.AppCode, e.Message)

@@ -111,6 +111,10 @@ async function test(cluster, browser, readers) {
       readers.push({ page, proxy, client, silences: [] })
     }
   }
+  for (const proxy of proxies) {
+    const response = await fetch(proxy.url + '/v1/revocations', { method: 'POST' })
+    assert.equal(response.status, 401, 'the recipe passes revocations to a node')
+  }
   const backEnds = new BackEnds(proxies, token)
   const oneByOne = signal => cluster.nodes.map(n => () => cluster.restart(n.name, signal))
   const rounds = {
