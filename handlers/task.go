@@ -93,7 +93,8 @@ type taskDefinition struct {
 type TaskOption struct{ apply func(*taskDefinition) }
 
 // TaskAttempts bounds how often a task runs: 1 to 1000, by default 5. An attempt whose node is lost
-// counts too. In a workflow it bounds the attempts of each step, which have no limit by default.
+// counts too. In a workflow it bounds the attempts of each step, which have no limit by default. That includes
+// a compensation, so to give up on one step, check [TaskCtx.Attempt] in it instead.
 func TaskAttempts(n int) TaskOption {
 	mustBeInRange("TaskAttempts", n, 1, 1000)
 	return TaskOption{func(d *taskDefinition) { d.policy.Attempts = uint32(n) }}

@@ -46,8 +46,8 @@ export interface TaskOptions<Result, Done = Tx<any>> {
   done?: (tx: Done, outcome: TaskOutcome<Result>) => unknown
   /**
    * The maximum number of attempts of the task, or of each step in a workflow. The default is 5, and for a step
-   * there is no limit. Even with 1, the task
-   * runs again if its app crashes or disconnects.
+   * there is no limit. A limit also applies to a compensation, so to give up on one step, check `t.attempt` in it
+   * instead. Even with 1, the task runs again if its app crashes or disconnects.
    */
   attempts?: number
   /** How long an attempt may run without a new checkpoint or step. The default is ten minutes. */
