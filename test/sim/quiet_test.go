@@ -133,13 +133,16 @@ func TestCommandsOfQuietSessions(t *testing.T) {
 
 		time.Sleep(leavesMemory)
 		s.callOverHTTP(s.leader(), token, "other")
-		began := time.Now()
-		for i := range callers {
-			_, err := nodeOf(i).running().Query(s.c.within(callTime), fmt.Sprint("s", i), "count", nil)
-			rig.Must(s.t, err)
-		}
-		if took := time.Since(began); took > 0 { // any message between nodes takes virtual time
-			s.violation("the queries at the owners have waited for %v", took)
+		for round := range 3 { // together longer than sleepAfter: queries alone keep the sessions awake
+			began := time.Now()
+			for i := range callers {
+				_, err := nodeOf(i).running().Query(s.c.within(callTime), fmt.Sprint("s", i), "count", nil)
+				rig.Must(s.t, err)
+			}
+			if took := time.Since(began); took > 0 { // any message between nodes takes virtual time
+				s.violation("in round %d, the queries at the owners have waited for %v", round, took)
+			}
+			time.Sleep(2 * leavesMemory)
 		}
 		callAll("wake and call", 2*g.sleepAfter, "Assign", "Write")
 	})

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -26,7 +27,8 @@ type loginStore struct {
 
 func loginID(login int) string { return "login:" + strconv.Itoa(login) }
 
-// compareLogins fills both systems once, and then reads and writes logins at random.
+// compareLogins fills both systems once, and then reads and writes logins at random. It measures that twice, the
+// second time after each login was read. In Baton, the first read after a minute wakes the session and renews its TTL.
 func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, etcd *etcdSide) error {
 	r.Note("logins: Baton's back end does not encrypt either. Its logins have a TTL, and etcd's keys have no lease.")
 	value := nodes.RandomValue(loginBytes)
@@ -44,12 +46,17 @@ func compareLogins(ctx context.Context, r *harness.Run, cluster *nodes.Cluster, 
 		keys.keys = append(keys.keys, loginID(login))
 	}
 	ours, theirs := batonLogins(client, value), loginStore{create: keys.put, read: keys.get, write: keys.put}
-	for _, store := range []loginStore{ours, theirs} {
-		if err := store.fill(ctx); err != nil {
-			return err
-		}
+	sides := []harness.Side{ours.side("baton", r.Options, cluster.Meters()), theirs.side(etcd.name(), r.Options, etcd.meters())}
+	if err := errors.Join(forEachLogin(ctx, ours.create), forEachLogin(ctx, theirs.create)); err != nil {
+		return err
 	}
-	return r.Compare(ctx, opLogins, ours.side("baton", r.Options, cluster.Meters()), theirs.side(etcd.name(), r.Options, etcd.meters()))
+	if err := r.Compare(ctx, opLogins+"-first", sides...); err != nil {
+		return err
+	}
+	if err := errors.Join(forEachLogin(ctx, theirs.read), forEachLogin(ctx, ours.read)); err != nil {
+		return err
+	}
+	return r.Compare(ctx, opLogins, sides...)
 }
 
 func newBackEnd(ctx context.Context, cluster *nodes.Cluster) (*backend.Client, error) {
@@ -87,14 +94,14 @@ func batonLogins(client *backend.Client, value []byte) (s loginStore) {
 	return s
 }
 
-func (s loginStore) fill(ctx context.Context) error {
-	var created atomic.Int64
+func forEachLogin(ctx context.Context, do func(ctx context.Context, login int) error) error {
+	var begun atomic.Int64
 	_, err := harness.Load{Clients: *clients, Do: func(ctx context.Context, _ int) error {
-		login := int(created.Add(1)) - 1
+		login := int(begun.Add(1)) - 1
 		if login >= *logins {
 			return harness.ErrDone
 		}
-		return s.create(ctx, login)
+		return do(ctx, login)
 	}}.Run(ctx, nil)
 	return err
 }
