@@ -98,9 +98,12 @@ func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 	if f.db != nil {
 		f.db.AwaitWriteBack() // before readers are locked out
 	}
-	began := f.now()
-	results, events, keys := f.applyEntry(l.Index, e, apply)
-	f.backlog.addEntry(len(l.Data), f.now()-began)
+	results, events, keys := f.applyEntry(l.Index, e, func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []store.Event) {
+		began := f.now() // after the wait for readers, which a replay does not have
+		results, events := apply(s, index, e)
+		f.backlog.addEntry(len(l.Data), f.now()-began)
+		return results, events
+	})
 	f.subs.notify(l.Index, events)
 	f.watchers.wake(f.store.PushedSessions(), events)
 	if len(keys) > 0 {
