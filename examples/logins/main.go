@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"log"
@@ -22,12 +23,13 @@ func main() {
 	if err != nil {
 		log.Fatalf("check BATON_NODES and BATON_TOKEN: %v", err)
 	}
-	log.Fatal(http.ListenAndServe(*addr, newSite(client)))
+	secret := cmp.Or(os.Getenv("LOGIN_SECRET"), os.Getenv("BATON_TOKEN")) // without the first, a new token ends all logins
+	log.Fatal(http.ListenAndServe(*addr, newSite(client, secret)))
 }
 
-func newSite(client *backend.Client) http.Handler {
+func newSite(client *backend.Client, secret string) http.Handler {
 	logins := scs.New()
-	logins.Store = Store{Client: client, TTL: logins.Lifetime}
+	logins.Store = Store{Client: client, TTL: logins.Lifetime, Secret: secret}
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /login", func(w http.ResponseWriter, r *http.Request) {

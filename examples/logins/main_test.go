@@ -74,8 +74,9 @@ func TestLogins(t *testing.T) {
 	client, err := backend.New(cfg)
 	rig.Must(t, err)
 	defer client.Close()
-	f := fixture{c, Store{client, time.Hour}, newSite(client)}
+	f := fixture{c, Store{client, time.Hour, "secret"}, newSite(client, "secret")}
 
+	t.Run("forgery", f.testForgery)
 	t.Run("ends", f.testEnds)
 	t.Run("reads", func(t *testing.T) { f.testReads(t, 0) })
 	if !testing.Short() {
@@ -104,6 +105,13 @@ func (f fixture) testReads(t *testing.T, pause time.Duration) {
 	if entries > 2 {
 		t.Error("want at most 2")
 	}
+}
+
+// A stranger who can open and write sessions, but lacks the secret, cannot store a login.
+func (f fixture) testForgery(t *testing.T) {
+	stranger := Store{Client: f.store.Client, TTL: time.Hour}
+	rig.Must(t, stranger.Commit("chosen", []byte("data"), time.Now().Add(time.Hour)))
+	f.wantPage(t, "chosen", "log in first")
 }
 
 func (f fixture) testEnds(t *testing.T) {

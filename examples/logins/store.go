@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
@@ -22,11 +23,16 @@ type Store struct {
 	Client *backend.Client
 	// TTL is how long Baton keeps a login after its last use. It must be at least the lifetime of your logins.
 	TTL time.Duration
+	// Secret is a random text that only your web servers know. Changing it logs all users out.
+	Secret string
 }
 
-// session returns the session of a cookie's token. The id is a hash, because operators and logs see ids.
+// session returns the session of a cookie's token. The id is a hash, because operators and logs see ids. The hash
+// has a key, because a client that may open sessions could otherwise store a login for a cookie of its choice.
 func (s Store) session(token string) backend.Session {
-	return s.Client.Session(fmt.Sprintf("login:%x", sha256.Sum256([]byte(token))))
+	mac := hmac.New(sha256.New, []byte(s.Secret))
+	mac.Write([]byte(token))
+	return s.Client.Session(fmt.Sprintf("login:%x", mac.Sum(nil)))
 }
 
 // FindCtx returns the data of a login, unless it has ended.
