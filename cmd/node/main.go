@@ -9,6 +9,8 @@
 package main
 
 import (
+	"time"
+
 	"github.com/baton-cluster/baton/cli"
 	"github.com/baton-cluster/baton/cmd/node/chat"
 	"github.com/baton-cluster/baton/handlers"
@@ -19,9 +21,10 @@ import (
 var version string
 
 func main() {
-	// The commands "session put" and "baton bench" call the key-value methods, which let each client
-	// write the keys of its session. If your handlers keep their state in keys, begin with handlers.InternalKV instead.
-	mux := handlers.KV()
+	// Users reach a session only through your handlers: the key-value methods are internal, and a user cannot delete a
+	// session that has a type. The empty prefix gives one to all sessions.
+	mux := handlers.InternalKV()
+	mux.HandleType("", handlers.SessionType{TTL: 24 * time.Hour})
 	addHandlers := func(config *server.Config) error {
 		chat.Handle(mux, config.Name)
 		return nil

@@ -35,7 +35,7 @@ type conversation struct {
 // tokenEvery is the time that the stand-in for a model takes for one token.
 const tokenEvery = 80 * time.Millisecond
 
-// usage counts what a session is billed for, by unit. The key-value methods cannot change a collection.
+// usage counts what a session is billed for, by unit.
 var usage = handlers.Map[uint64]("usage")
 
 // Handle adds the application to mux. worker is the name of this node.
