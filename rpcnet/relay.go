@@ -32,7 +32,8 @@ import (
 // connection was lost before any response: it may have been a stale connection
 // to a former process. Other first frames are not retried, because they may
 // have had an effect. The client also gets RETRY if the node's user port turns
-// out to be blocked, because its next attempt then takes a tunnel.
+// out to be blocked, because its next attempt then takes a tunnel, and again
+// when that blockage ends.
 func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame, to RelayTarget) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -45,6 +46,9 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 		return err
 	}
 	defer s.relays.release(owner)
+	if b := owner.blockage; b != nil {
+		defer context.AfterFunc(b.ctx, func() { st.Bye(wire.Code_RETRY, "the way to the owner has changed: retry") })()
+	}
 	expectAck := func() { s.relays.expectAck(owner, to) }
 
 	qs, up := owner.stream, owner.queue
@@ -82,7 +86,7 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	if err != nil && clientDone.Load() {
 		err = nil
 	}
-	if err != nil && owner.conn != nil && s.relays.isBlocked(to.Node) {
+	if err != nil && owner.conn != nil && s.relays.blockageOf(to.Node) != nil {
 		err = wire.Errorf(wire.Code_RETRY, "the owner's user port is blocked: retry")
 	}
 	if err != nil {

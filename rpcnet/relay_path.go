@@ -35,6 +35,17 @@ type upstream struct {
 	stream MuxStream
 	queue  *SendQueue
 	conn   *PooledConn // nil for a tunnel
+	// blockage is the reason for a tunnel, and otherwise nil.
+	blockage *blockage
+}
+
+// blockage is a time in which a node responds through a tunnel, but not at its user port.
+type blockage struct {
+	// ctx ends with the blockage. Its tunnels must end then too, because nothing checks any longer that they work.
+	ctx context.Context
+	// isConfirmed is set by a second check. Only then is the blockage reported, because lost packets can look the same.
+	// relayPaths.mu guards it.
+	isConfirmed bool
 }
 
 // relayPaths opens the streams of relays. It uses a node's user port, and a tunnel while that port is blocked.
@@ -47,16 +58,14 @@ type relayPaths struct {
 	clock         env.Clock
 	log           *slog.Logger
 
-	mu sync.Mutex
-	// blocked has the ids of the nodes that respond through a tunnel, but not at their user port. The value is true once a
-	// second check has confirmed that. Only then is it reported, because lost packets can look the same.
-	blocked map[string]bool
+	mu      sync.Mutex
+	blocked map[string]*blockage // by the node's id
 }
 
 // open returns a stream to a node. The caller must call release.
 func (p *relayPaths) open(ctx context.Context, to RelayTarget) (upstream, error) {
-	if to.Tunnel != nil && p.isBlocked(to.Node) {
-		return p.openTunnel(ctx, to)
+	if b := p.blockageOf(to.Node); b != nil && to.Tunnel != nil {
+		return p.openTunnel(ctx, to, b)
 	}
 	up, portErr := p.openAtUserPort(ctx, to, p.patience)
 	if to.Tunnel == nil || ctx.Err() != nil || wire.CodeOf(portErr) != wire.Code_UNAVAILABLE {
@@ -68,21 +77,20 @@ func (p *relayPaths) open(ctx context.Context, to RelayTarget) (upstream, error)
 	if up, err := p.openAtUserPort(ctx, to, p.afterStall()); err == nil {
 		return up, nil
 	}
-	p.markBlocked(to, portErr)
-	return p.openTunnel(ctx, to)
+	return p.openTunnel(ctx, to, p.markBlocked(to, portErr))
 }
 
 // afterStall returns how long a relay still waits for the user port of a node that has responded in a tunnel. A node that
 // has only stalled responds on both paths at about the same time.
 func (p *relayPaths) afterStall() time.Duration { return p.patience / 4 }
 
-func (p *relayPaths) openTunnel(ctx context.Context, to RelayTarget) (upstream, error) {
+func (p *relayPaths) openTunnel(ctx context.Context, to RelayTarget, b *blockage) (upstream, error) {
 	stream, err := to.Tunnel(ctx)
 	if err != nil {
 		return upstream{}, err
 	}
 	queue := &SendQueue{qs: stream, writer: &connWriter{workers: p.workers}, limit: p.queueBytesMax, workers: p.workers}
-	return upstream{stream: stream, queue: queue}, nil
+	return upstream{stream: stream, queue: queue, blockage: b}, nil
 }
 
 // openAtUserPort waits for each address for patience. A slower dial goes on, and serves a later stream.
@@ -182,23 +190,24 @@ func (pc *PooledConn) owedAck() (mark AckMark, sentAt time.Duration, owed bool) 
 	return w.mark, w.sentAt, w.running
 }
 
-func (p *relayPaths) isBlocked(node string) bool {
+// blockageOf returns nil unless a node's user port is blocked.
+func (p *relayPaths) blockageOf(node string) *blockage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, isBlocked := p.blocked[node]
-	return isBlocked
+	return p.blocked[node]
 }
 
 // markBlocked sends the further streams to a node through tunnels, for as long as isStillBlocked reports true.
-func (p *relayPaths) markBlocked(to RelayTarget, why error) {
+func (p *relayPaths) markBlocked(to RelayTarget, why error) *blockage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, isMarked := p.blocked[to.Node]; isMarked || p.pool.Context().Err() != nil {
-		return
+	if b := p.blocked[to.Node]; b != nil || p.pool.Context().Err() != nil {
+		return b
 	}
-	p.blocked[to.Node] = false
+	ctx, end := context.WithCancel(p.pool.Context())
+	p.blocked[to.Node] = &blockage{ctx: ctx}
 	p.workers.Go(func() {
-		ctx := p.pool.Context()
+		defer end()
 		for env.Sleep(ctx, p.clock, blockedCheckEvery) == nil && p.isStillBlocked(ctx, to) {
 			p.confirmBlocked(to.Node, why)
 		}
@@ -206,15 +215,16 @@ func (p *relayPaths) markBlocked(to RelayTarget, why error) {
 		defer p.mu.Unlock()
 		delete(p.blocked, to.Node)
 	})
+	return p.blocked[to.Node]
 }
 
 func (p *relayPaths) confirmBlocked(node string, why error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.blocked[node] {
+	if !p.blocked[node].isConfirmed {
 		p.log.Warn("another node's user port does not respond: relays go through its management port", "other", node, "err", why)
 	}
-	p.blocked[node] = true
+	p.blocked[node].isConfirmed = true
 }
 
 // isStillBlocked reports whether a node's user port does not respond, although the node runs.
@@ -240,8 +250,8 @@ func respondsInTunnel(ctx context.Context, to RelayTarget) bool {
 func (s *Server) BlockedNodes() (ids []string) {
 	s.relays.mu.Lock()
 	defer s.relays.mu.Unlock()
-	for id, isConfirmed := range s.relays.blocked {
-		if isConfirmed {
+	for id, b := range s.relays.blocked {
+		if b.isConfirmed {
 			ids = append(ids, id)
 		}
 	}

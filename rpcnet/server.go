@@ -88,7 +88,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	})
 	s.relays = &relayPaths{
 		pool: pool, patience: cfg.RelayDialTimeout, queueBytesMax: cfg.QueueBytesMax, workers: &s.workers, clock: cfg.Clock, log: cfg.Log,
-		blocked: map[string]bool{},
+		blocked: map[string]*blockage{},
 	}
 	return s, nil
 }

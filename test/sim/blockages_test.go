@@ -91,6 +91,28 @@ func TestUnreachableLeaderFencesNobody(t *testing.T) {
 	}
 }
 
+// A stream that stayed in its tunnel would wait for a later blockage of the management port to end.
+func TestRelayLeavesItsTunnel(t *testing.T) {
+	sceneOfVoters(t, 3, func(s *stage) {
+		j := s.newJury(s.c)
+		rig.Must(s.t, j.seat(s.admin))
+		owner, relay := s.followers()[0], s.followers()[1]
+		relayed, closeRelayed := s.pathOfNewClient("a relayed client", 2, relay, true)
+		defer closeRelayed()
+		for _, b := range []blockage{
+			{node: owner, dir: inbound, ports: userPort},
+			{node: relay, other: owner, dir: bothWays, ports: mgmtPort},
+		} {
+			s.block(b)
+			failures, _ := j.demandService([]writePath{relayed}, s.serviceTime())
+			for _, failure := range failures {
+				s.t.Errorf("%v: %s", b, failure)
+			}
+			s.net.heal()
+		}
+	})
+}
+
 // sceneOfVoters is a scene with the given number of voters, and one node that never votes.
 func sceneOfVoters(t *testing.T, voters int, play func(s *stage)) {
 	g := lightLAN
