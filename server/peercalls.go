@@ -117,6 +117,8 @@ func (c workerCalls) Relay(link ingress.Link, first *wire.ClientFrame, to *wire.
 	if !ok {
 		return wire.Errorf(wire.Code_INTERNAL, "only streams can be relayed")
 	}
+	// A node that is cut off learns of no new owner, and has no detour to the present one (P11).
+	defer context.AfterFunc(c.cluster.UntilCutOff(), func() { st.Bye(errCutOff.Code, errCutOff.Message) })()
 	return c.server().Relay(st.Context(), st, first, c.relayTarget(to))
 }
 

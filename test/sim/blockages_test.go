@@ -99,18 +99,43 @@ func TestRelayLeavesItsTunnel(t *testing.T) {
 		owner, relay := s.followers()[0], s.followers()[1]
 		relayed, closeRelayed := s.pathOfNewClient("a relayed client", 2, relay, true)
 		defer closeRelayed()
-		for _, b := range []blockage{
-			{node: owner, dir: inbound, ports: userPort},
-			{node: relay, other: owner, dir: bothWays, ports: mgmtPort},
-		} {
-			s.block(b)
-			failures, _ := j.demandService([]writePath{relayed}, s.serviceTime())
-			for _, failure := range failures {
-				s.t.Errorf("%v: %s", b, failure)
-			}
-			s.net.heal()
+		s.demandServiceDuring(j, []writePath{relayed}, blockage{node: owner, dir: inbound, ports: userPort})
+		s.demandServiceDuring(j, []writePath{relayed}, blockage{node: relay, other: owner, dir: bothWays, ports: mgmtPort})
+	})
+}
+
+// A client takes a relay that acknowledges its packets for a slow owner, so a relay that is cut off must send it away.
+func TestCutOffRelaySendsItsClientsAway(t *testing.T) {
+	g := lightLAN
+	g.light = false // only real QUIC shows the fault
+	gradedSceneOfVoters(t, g, 3, func(s *stage) {
+		j := s.newJury(s.c)
+		rig.Must(s.t, j.seat(s.admin))
+		owner, relays := s.leader(), s.followers()
+		c, err := baton.Dial(s.c.within(patience), baton.ClientConfig{
+			Addrs: []string{relays[0].user(), relays[1].user()}, RelayOnly: true,
+			PKI: s.pki(), Network: s.host(s.c.ip(2)), Clock: clock{start: s.start, rate: 1},
+		})
+		rig.Must(s.t, err)
+		defer func() { _ = c.Close() }()
+		wit := j.witnesses[slices.Index(s.machines, owner)]
+		wit.session, err = c.Resume(s.c.within(patience), wit.id, wit.session.Secret())
+		rig.Must(s.t, err)
+		j.witnesses = []witness{wit}
+		for _, relay := range relays { // the client has chosen one of them
+			s.demandServiceDuring(j, pathsVia(owner), blockage{node: relay, other: owner, dir: outbound, ports: bothPorts})
+			s.healthy()
 		}
 	})
+}
+
+func (s *stage) demandServiceDuring(j *jury, paths []writePath, b blockage) {
+	s.block(b)
+	failures, _ := j.demandService(paths, s.serviceTime())
+	for _, failure := range failures {
+		s.t.Errorf("%v: %s", b, failure)
+	}
+	s.net.heal()
 }
 
 // sceneOfVoters is a scene with the given number of voters, and one node that never votes.
