@@ -185,7 +185,7 @@ class SessionType(Generic[S]):
         """Declares slow work for `tx.start_task`. It runs at least once.
 
         By default it has 5 `attempts`, each with a `timeout` of 600 seconds, and a `backoff` that grows from 1 second.
-        The steps of a workflow are retried without end, unless you set `attempts`.
+        The steps of a workflow are retried without end, unless you set `attempts`, which also limits a compensation.
         Even with one attempt, the task runs again if its app is lost. In a task with steps, all three apply to each step.
         """
         return self._declare(
