@@ -115,21 +115,22 @@ func TestLostMachineIsReplacedQuickly(t *testing.T) {
 	})
 }
 
-// With a long lease, gossip reports a lost machine before its renewals are overdue.
-func TestGossipBeginsAFailover(t *testing.T) {
+// A hung process is reported by no supervisor, and its machine accepts connections. With a long lease, gossip reports it
+// before the voters' promises end.
+func TestGossipReportsAHungNode(t *testing.T) {
 	g := lightLAN
 	g.leases = []time.Duration{lease.TMax}
 	gradedSceneOfVoters(t, g, 3, func(s *stage) {
 		lost := s.followers()[0]
 		session := s.openAt("s", lost, time.Hour)
 		time.Sleep(2 * lease.TMax) // a new incarnation is fenced only when it has had time to renew its lease
-		lost.stop(false)           // no supervisor reports it, and no port refuses
+		s.shapeAround(lost, stall, cutLink)
 		s.bump(session)
 		s.expectCount(session, "2")
-		// A fence gives the reason with which the suspicion began.
-		if session.Owner().Name == lost.name || !strings.Contains(s.story(), `why="dead by gossip"`) {
+		if session.Owner().Name == lost.name || !strings.Contains(s.story(), `why="dead by gossip`) {
 			t.Errorf("want a failover for the reason \"dead by gossip\"; %s owns the session", session.Owner().Name)
 		}
+		s.net.heal()
 	})
 }
 

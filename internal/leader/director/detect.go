@@ -191,7 +191,7 @@ func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 			k.suspects[id] = &suspect{row: w, why: why, since: now, gone: gone, ended: ended, wake: now}
 		case ended && !sus.ended:
 			sus.why, sus.gone, sus.ended, sus.wake = why, true, true, now
-		case why == reasonSilent && !sus.gone:
+		case gone && !sus.gone: // the fence names the first evidence of death
 			sus.why = why
 			sus.gone = true
 		case why != "":
