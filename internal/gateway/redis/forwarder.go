@@ -93,7 +93,7 @@ func (f *Forwarder) retry(attempt func() bool) error {
 		case attempt():
 			return nil
 		case !f.sleep(pause):
-			return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
+			return errShutdown
 		case time.Now().After(end):
 			return errLate
 		}

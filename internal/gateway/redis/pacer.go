@@ -101,7 +101,7 @@ type permit struct {
 }
 
 // acquirePermit waits until a request with the given work may be sent. It fails if too much
-// other work is still in flight at the deadline.
+// other work is still in flight at the deadline, or when ctx is cancelled.
 func (g *workGate) acquirePermit(ctx context.Context, work uint64, contended bool, deadline time.Time) (permit, error) {
 	weight := max(work, work*g.excess.Load()/16)
 	if contended {
@@ -111,8 +111,11 @@ func (g *workGate) acquirePermit(ctx context.Context, work uint64, contended boo
 	if !g.window.TryAcquire(p.weight) {
 		ctx, cancel := context.WithDeadline(ctx, deadline)
 		defer cancel()
-		if err := g.window.Acquire(ctx, p.weight); err != nil {
+		switch g.window.Acquire(ctx, p.weight) {
+		case context.DeadlineExceeded:
 			return p, errLate
+		case context.Canceled:
+			return p, errShutdown
 		}
 	}
 	if contended {

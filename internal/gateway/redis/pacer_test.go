@@ -1,12 +1,15 @@
 package redis
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -120,4 +123,14 @@ func TestUnauthenticatedClientsDoLittle(t *testing.T) {
 		c.read()
 	}
 	t.Error("the connection stays open")
+}
+
+// A client retries at another node when its connection ends. CLUSTERDOWN would reach its application.
+func TestShutdownIsNoLossOfTheMajority(t *testing.T) {
+	full := &workGate{window: semaphore.NewWeighted(0)}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := full.acquirePermit(ctx, 1, false, time.Now().Add(time.Hour)); err != errShutdown {
+		t.Errorf("got %v, want %v", err, errShutdown)
+	}
 }

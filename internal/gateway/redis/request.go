@@ -22,6 +22,7 @@ type request struct {
 
 var (
 	errLate       error = wire.Errorf(wire.Code_UNAVAILABLE, "the cluster has not answered in time")
+	errShutdown   error = wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 	errOverworked       = unsupported("ERR too much work at one time: send fewer commands together, or use smaller values")
 	errMemory           = refusal("OOM command not allowed when used memory > 'maxmemory'.")
 )
