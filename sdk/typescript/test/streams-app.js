@@ -140,6 +140,7 @@ const board = defineSession({
       tx.startTask('idle')
     },
   },
+  queries: { state: view => view.state },
   tasks: { idle() {} },
 })
 
