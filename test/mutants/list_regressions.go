@@ -96,7 +96,8 @@ var regressions = []Mutant{
 		Name:      "cut-off-node-keeps-sessions",
 		Invariant: "P11",
 		Fault:     "a node that no leader can dial goes on renewing its lease",
-		Storm:     "closed-port",
+		Package:   "test/sim",
+		Test:      "TestServiceDuringEachBlockage",
 		Edits: []Edit{
 			{
 				"internal/raft/contact/contact.go",
@@ -119,7 +120,8 @@ var regressions = []Mutant{
 		Name:      "undialable-leader-stays",
 		Invariant: "P11",
 		Fault:     "a leader that nobody can dial keeps its leadership",
-		Storm:     "closed-port",
+		Package:   "test/sim",
+		Test:      "TestServiceDuringEachBlockage",
 		Edits: []Edit{
 			{"internal/raft/contact/contact.go", "if t.findsLeaderLate() {", "if false {"},
 		},
