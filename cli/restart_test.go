@@ -161,7 +161,7 @@ func TestCopyAfterItsOriginal(t *testing.T) {
 	}
 	isActive := func(s admin.NodeStatus) bool { return s.Reachable && s.State == "active" }
 	if s := awaitNode(t, f, n.Name, "active", isActive); s.Incarnation != after.Incarnation {
-		t.Errorf("the copy is incarnation %d, it was %d", s.Incarnation, after.Incarnation)
+		t.Errorf("the copy is incarnation %d, it was %d: %s", s.Incarnation, after.Incarnation, c.Process.Tail(20))
 	}
 }
 

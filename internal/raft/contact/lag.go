@@ -32,6 +32,8 @@ type replica struct {
 	late uint16
 	age  int // of the last ping, in rounds
 	lag  Lag
+	// applied is the highest index in the pings. A lower one is late, or comes from a process that a copy has replaced.
+	applied uint64
 }
 
 func (r replica) isPrompt() bool     { return r.late == 0 }
@@ -74,18 +76,19 @@ func (t *lagTable) receivePing(p Ping, applied uint64) Lag {
 		r = replica{}
 	}
 	r.age = 0
+	r.applied = max(r.applied, p.Applied)
 	copy(r.due[1:], r.due[:])
 	r.due[0] = applied
 	r.late <<= 1
 	syncPings := int(4 * t.facts.SyncTime / t.round) // an entry, and then its commit, each wait for a sync and take one
-	if p.Applied < r.due[min(latePings+syncPings, farPings)] {
+	if r.applied < r.due[min(latePings+syncPings, farPings)] {
 		r.late |= 1
 	}
 	switch {
 	case r.hasRecovered() || !t.formsMajority(replica.isSeldomLate):
 		r.lag = 0
 	case r.isSeldomLate() || !t.formsMajority(replica.isPrompt):
-	case p.Applied < r.due[farPings]:
+	case r.applied < r.due[farPings]:
 		r.lag = FarBehind
 	default:
 		r.lag = max(r.lag, Behind)

@@ -7,7 +7,7 @@ import (
 )
 
 func TestVerdictsOnLag(t *testing.T) {
-	// In a phase, the leader applies one entry in each round, and the voters b and c and the non-voter d are so many
+	// In a phase, the leader applies one entry in each round, and the voters b and c and the non-voter d fall so many
 	// rounds behind.
 	type phase struct {
 		rounds int
@@ -16,14 +16,14 @@ func TestVerdictsOnLag(t *testing.T) {
 	}
 	for name, phases := range map[string][]phase{
 		"all keep up":           {{40, [3]uint64{0, 2, 1}, [3]Lag{}}},
-		"a short stall":         {{lateCountMax, [3]uint64{0, 20, 0}, [3]Lag{}}},
+		"a short stall":         {{latePings + lateCountMax, [3]uint64{0, 20, 0}, [3]Lag{}}},
 		"one voter":             {{8, [3]uint64{1, 5, 1}, [3]Lag{0, Behind, 0}}},
 		"a non-voter":           {{8, [3]uint64{1, 1, 5}, [3]Lag{0, 0, Behind}}},
 		"all alike":             {{40, [3]uint64{6, 6, 6}, [3]Lag{}}},
 		"no majority is prompt": {{40, [3]uint64{6, 12, 30}, [3]Lag{}}},
-		"the majority needs it": {{8, [3]uint64{0, 20, 0}, [3]Lag{0, FarBehind, 0}}, {12, [3]uint64{30, 20, 0}, [3]Lag{}}},
+		"the majority needs it": {{20, [3]uint64{0, 20, 0}, [3]Lag{0, FarBehind, 0}}, {12, [3]uint64{30, 20, 0}, [3]Lag{}}},
 		"a verdict ends only late": {
-			{8, [3]uint64{0, 20, 0}, [3]Lag{0, FarBehind, 0}},
+			{20, [3]uint64{0, 20, 0}, [3]Lag{0, FarBehind, 0}},
 			{20, [3]uint64{0, 5, 0}, [3]Lag{0, FarBehind, 0}},
 			{7, [3]uint64{}, [3]Lag{0, FarBehind, 0}},
 			{1, [3]uint64{}, [3]Lag{}},
