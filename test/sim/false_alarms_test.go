@@ -22,21 +22,23 @@ func TestNoFalseAlarm(t *testing.T) {
 		endure        func(*stage)
 		// Random loss now and then looks like a lost machine, and lets a lease expire.
 		electionsMax, fencesMax uint64
+		// P11 has no time for a cluster without one good link, where TCP's backoff alone can exceed callTime.
+		writeTimeout time.Duration
 	}{
-		{"rough", "lan", (*stage).endureRoughRun, 2, 2},
-		{"overload", "lan", (*stage).endureOverload, 0, 0},
-		{"snapshot", "lan", (*stage).endureSnapshotTransfer, 0, 0},
-		{"loss10", "lan", func(s *stage) { s.endureEqualLoss(0.1) }, 2, 2},
-		{"loss20", "lan", func(s *stage) { s.endureEqualLoss(0.2) }, 2, 12},
-		{"far-leader", "wan", func(s *stage) { s.endureDistance(s.leader()) }, 0, 0},
-		{"far-follower", "wan", func(s *stage) { s.endureDistance(s.followers()[0]) }, 0, 0},
+		{"rough", "lan", (*stage).endureRoughRun, 2, 2, callTime},
+		{"overload", "lan", (*stage).endureOverload, 0, 0, callTime},
+		{"snapshot", "lan", (*stage).endureSnapshotTransfer, 0, 0, callTime},
+		{"loss10", "lan", func(s *stage) { s.endureEqualLoss(0.1) }, 8, 8, patience},
+		{"loss20", "lan", func(s *stage) { s.endureEqualLoss(0.2) }, 8, 48, patience},
+		{"far-leader", "wan", func(s *stage) { s.endureDistance(s.leader()) }, 0, 0, callTime},
+		{"far-follower", "wan", func(s *stage) { s.endureDistance(s.followers()[0]) }, 0, 0, callTime},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := lightLAN
 			g.profiles = []string{c.profile}
 			gradedSceneOfVoters(t, g, 3, func(s *stage) {
 				for _, wit := range s.seatedJury().witnesses {
-					defer s.keepWriting(wit.session, 500*time.Millisecond)()
+					defer s.keepWriting(wit.session, 500*time.Millisecond, c.writeTimeout)()
 				}
 				time.Sleep(5 * time.Second) // the workers are no longer new
 				before := s.status()
@@ -80,9 +82,10 @@ func (s *stage) endureRoughRun() {
 	}
 }
 
+// endureEqualLoss lasts so long that chance cannot double the counts.
 func (s *stage) endureEqualLoss(share float64) {
 	s.shapeAllNodes(withLoss(share))
-	time.Sleep(time.Minute)
+	time.Sleep(4 * time.Minute)
 }
 
 func (s *stage) endureDistance(far *machine) {

@@ -14,12 +14,15 @@ import (
 )
 
 // keepWriting writes to a session, with a pause after each write, until stop is called.
-func (s *stage) keepWriting(session *baton.Session, pause time.Duration) (stop func()) {
+func (s *stage) keepWriting(session *baton.Session, pause, timeout time.Duration) (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		for sleepFor(ctx, pause) == nil {
-			if _, err := session.Put(ctx, "load", nil); err != nil && ctx.Err() == nil {
+			call, cancel := context.WithTimeout(ctx, timeout)
+			_, err := session.Put(call, "load", nil)
+			cancel()
+			if err != nil && ctx.Err() == nil {
 				s.violation("a write to %s has failed: %v", session.ID(), err)
 				return
 			}
@@ -46,7 +49,7 @@ func TestNodeThatLagsGetsNoNewSessions(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
 		slow := s.followers()[0]
 		kept := s.openAt("kept", slow, time.Hour)
-		defer s.keepWriting(kept, 200*time.Millisecond)()
+		defer s.keepWriting(kept, 200*time.Millisecond, callTime)()
 		slow.disk.slowDown(500 * time.Millisecond)
 		time.Sleep(s.serviceTime())
 		if st := s.status(); !hasFault(slow, "behind") || st.Healthy || st.FailureTolerance != 0 {
@@ -73,7 +76,7 @@ func TestNodeThatLagsGetsNoSessionsFromOtherCells(t *testing.T) {
 		second := s.planCell("b")
 		s.startAll(second)
 		s.changeCells("balance", s.admin.BalanceCells)
-		defer s.keepWriting(s.openAt("", leader, time.Hour), 200*time.Millisecond)()
+		defer s.keepWriting(s.openAt("", leader, time.Hour), 200*time.Millisecond, callTime)()
 		if owned := s.countNewSessions("before", second[0], 80); owned[slow.name] == 0 {
 			t.Errorf("%s keeps up, and the new sessions are at %v", slow.name, owned)
 		}
@@ -95,7 +98,7 @@ func TestNodeThatIsFarBehindGivesUpItsSessions(t *testing.T) {
 		leader, slow := s.leader(), s.followers()[0]
 		observer := s.adminOf(leader) // the slow node's own status would be out of date
 		defer func() { _ = observer.Close() }()
-		defer s.keepWriting(s.openAt("busy", leader, time.Hour), 5*time.Millisecond)()
+		defer s.keepWriting(s.openAt("busy", leader, time.Hour), 5*time.Millisecond, callTime)()
 		slow.disk.slowDown(time.Second)
 		s.expectService(j, leader)
 		for _, n := range s.statusAt(observer).Nodes {
@@ -114,7 +117,7 @@ func TestNoNodeStepsAsideIfAllAreSlow(t *testing.T) {
 	}
 	sceneOfVoters(t, 3, func(s *stage) {
 		for _, wit := range s.seatedJury().witnesses {
-			defer s.keepWriting(wit.session, 200*time.Millisecond)()
+			defer s.keepWriting(wit.session, 200*time.Millisecond, callTime)()
 		}
 		isBehind := func(f admin.Fault) bool { return f.Code == "behind" }
 		for _, syncs := range []time.Duration{300 * time.Millisecond, 500 * time.Millisecond, 900 * time.Millisecond} {
