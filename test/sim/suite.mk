@@ -11,6 +11,8 @@ HOURS_whole ?= 0.25
 GRADE       ?= light whole
 CELLS       ?= 1,3,10,30
 
+SIMTEST = $(GOTEST) -count=1 -timeout 1h
+
 # The tests that have a target of their own. make sim-others runs the rest.
 SIM_RANDOM    = TestSim
 SIM_BLOCKAGES = TestServiceDuringEach(Blockage|Impairment)
@@ -31,40 +33,40 @@ sim: ## clusters in virtual time under faults drawn from SEEDS="1,5-9", HOURS=�
 
 .PHONY: test-blockages
 test-blockages: ## nodes and links are blocked, lossy or slow, in each direction, and all sessions must be served; simulated
-	BATON_BLOCKAGES=all $(GOTEST) -count=1 -v -timeout 1h -run '$(SIM_BLOCKAGES)' ./test/sim
+	BATON_BLOCKAGES=all $(SIMTEST) -v -run '$(SIM_BLOCKAGES)' ./test/sim
 
 .PHONY: sim-streams
 sim-streams: ## streams run to their end after each fault of the simulation, which comes together with moves, and after absences and restores; SEEDS=…
-	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -timeout 1h -run '$(SIM_STREAMS)' ./test/sim
+	BATON_SIM_SEEDS=$(SEEDS) $(SIMTEST) -v -run '$(SIM_STREAMS)' ./test/sim
 
 .PHONY: sim-workflows
 sim-workflows: ## random workflows through each fault of the simulation, handoffs between cells, and restores of sessions and of the cluster; SEEDS=…
-	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -timeout 1h -run '$(SIM_WORKFLOWS)' ./test/sim
+	BATON_SIM_SEEDS=$(SEEDS) $(SIMTEST) -v -run '$(SIM_WORKFLOWS)' ./test/sim
 
 .PHONY: sim-cells
 sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step, and a cell is restored; SEEDS=…
-	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -timeout 1h -run '$(SIM_CELLS)' ./test/sim
+	BATON_SIM_SEEDS=$(SEEDS) $(SIMTEST) -v -run '$(SIM_CELLS)' ./test/sim
 
 .PHONY: sim-archive
 sim-archive: ## the continuous backup is restored to random moments, after kills, handoffs, steps of the clocks, and a target that fails and loses files; simulated, SEEDS=…
-	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -timeout 1h -run '$(SIM_ARCHIVE)' ./test/sim
+	BATON_SIM_SEEDS=$(SEEDS) $(SIMTEST) -v -run '$(SIM_ARCHIVE)' ./test/sim
 
 .PHONY: test-zones
 test-zones: ## five nodes, and two cells, lose each of three zones under load, before and after all machines are replaced; simulated, SEEDS=…
-	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -run '$(SIM_ZONES)' ./test/sim
+	BATON_SIM_SEEDS=$(SEEDS) $(SIMTEST) -v -run '$(SIM_ZONES)' ./test/sim
 
 .PHONY: sim-damage
 sim-damage: ## each kind of file of a voter is damaged in each way while all nodes crash
-	BATON_DAMAGE=1 $(GOTEST) -count=1 -run '$(SIM_DAMAGE)' ./test/sim
+	BATON_DAMAGE=1 $(SIMTEST) -run '$(SIM_DAMAGE)' ./test/sim
 
 .PHONY: sim-others
 sim-others: ## the simulation's remaining tests, at their full length
-	$(GOTEST) -count=1 -timeout 1h ./test/sim \
+	$(SIMTEST) ./test/sim \
 	  -skip '$(SIM_RANDOM)|$(SIM_BLOCKAGES)|$(SIM_STREAMS)|$(SIM_WORKFLOWS)|$(SIM_CELLS)|$(SIM_ARCHIVE)|$(SIM_ZONES)|$(SIM_DAMAGE)'
 
 .PHONY: sim-scale
 sim-scale: ## idle cost and roster traffic of simulated clusters of CELLS=1,3,10,30 cells; minutes
-	BATON_SIM_CELLS=$(CELLS) $(GOTEST) -count=1 -v -timeout 1h -run TestCellsAtScale ./test/sim
+	BATON_SIM_CELLS=$(CELLS) $(SIMTEST) -v -run TestCellsAtScale ./test/sim
 
 .PHONY: check-sim
 check-sim: ## make sim and make sim-cells for a short time, with a fixed seed
