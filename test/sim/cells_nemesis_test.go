@@ -36,7 +36,7 @@ func (h commitWatcher) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// onCommit makes each commitWatcher call notify, which must not block.
+// onCommit makes each commitWatcher call notify. The response to the commit waits for it.
 func (w *world) onCommit(notify func(m *machine, command, session string)) {
 	w.committed.Store(&notify)
 }

@@ -22,10 +22,11 @@ type cellProbes struct {
 	s *stage
 	c *client // presents the open tokens
 	// watched sessions have live state, and are called by all nodes. Every second one has a client. idle sessions
-	// are never activated before the end.
+	// have none.
 	watched, idle []string
 	tokens        map[string]string // by session, each used once
 	exported      chan string
+	bumps         sync.Map // the pairs of a session and a reply of bumpImported
 
 	mu                            sync.Mutex
 	lostLive                      []string
@@ -174,6 +175,34 @@ func (p *cellProbes) checkExists(m *machine, id string) {
 	})
 	if _, _, err := node.OpenSession(p.c.within(callTime), server.SessionOptions{ID: id}); err == nil {
 		p.s.violation("%s was opened a second time, at %s", id, m.name)
+	}
+}
+
+// bumpImported changes an idle session before the source has learned of its import, which may thus be repeated (C4).
+func (p *cellProbes) bumpImported(m *machine, id string) {
+	if !slices.Contains(p.idle, id) {
+		return
+	}
+	count, err := m.running().Call(p.c.within(500*time.Millisecond), id, "bump", nil)
+	if _, isRepeat := p.bumps.Swap([2]string{id, string(count)}, nil); isRepeat && err == nil {
+		p.s.violation("%s has counted to %s twice", id, count)
+	}
+}
+
+// openWitnesses opens sessions whose epochs are above the counters of the new cells. check finds those that have fallen (C5).
+func (p *cellProbes) openWitnesses() (check func()) {
+	epochs := map[*baton.Session]uint64{}
+	for i := range 48 {
+		session := p.s.openAt(fmt.Sprint("witness-", i), p.s.machines[0], time.Hour)
+		epochs[session] = session.Epoch()
+	}
+	return func() {
+		for session, first := range epochs {
+			if now, err := p.s.admin.Session(p.c.within(patience), session.ID()); err != nil || now.Epoch < first {
+				p.s.violation("%s has epoch %d after %d: %v", session.ID(), now.Epoch, first, err)
+			}
+			rig.Must(p.s.t, session.Destroy(p.c.within(patience)))
+		}
 	}
 }
 

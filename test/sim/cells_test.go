@@ -126,6 +126,8 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 			probes.notice(session)
 			if faulty {
 				trouble.afterCommit(m, command)
+			} else if command == "import_sessions" {
+				probes.bumpImported(m, session)
 			}
 		})
 		ctx, stop := context.WithCancel(context.Background())
@@ -136,7 +138,12 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		}
 		trouble.delayBetweenCells(10 * time.Millisecond)
 		s.startAll(added)
+		checkEpochs := func() {}
+		if !faulty {
+			checkEpochs = probes.openWitnesses()
+		}
 		s.changeCells("balance", s.admin.BalanceCells)
+		checkEpochs()
 		time.Sleep(5 * time.Second)
 		probes.replayTokens()
 		if !faulty && !slices.Contains([]string{"b", "c"}, s.cellOf(whispersID)) {
