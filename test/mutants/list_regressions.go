@@ -104,6 +104,9 @@ var regressions = []Mutant{
 				"CutOff: t.hasStruckOut() || t.starvedRounds >= starvedRoundsMax}",
 				"CutOff: false}",
 			},
+			{"internal/raft/contact/verdict.go", "t.onProbation = true", ""},
+			{"internal/raft/contact/verdict.go", "if id == t.leader || len(", "if true || len("},
+			{"internal/raft/contact/lag.go", "r.lag = FarBehind", "r.lag = Behind"},
 		},
 	},
 	{
