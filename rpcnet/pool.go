@@ -5,9 +5,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"net/http/httptrace"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -29,8 +31,8 @@ const (
 	dialDoublingsMax = 3
 	// dialRTTs is the minimum dial timeout, in recent round trips.
 	dialRTTs = 4
-	// URLDialFactor is how many times as long as QUIC's handshake the dial of a URL may take: DNS, TCP, TLS and the upgrade
-	// need a round trip each.
+	// URLDialFactor is how many times as long as QUIC's handshake a step in the dial of a URL may take: a proxy adds round
+	// trips, and TCP repeats a lost first packet only after a second.
 	URLDialFactor = 4
 )
 
@@ -331,12 +333,24 @@ func (p *ConnPool) dial(addr string, conf *tls.Config, d *dialing) {
 // IsURL reports whether addr names a web port, or a proxy before one, rather than the host:port of a user port.
 func IsURL(addr string) bool { return strings.Contains(addr, "://") }
 
+// connectToURL gives the connection, TLS and the upgrade a timeout each, so that a distant server is reached in the first
+// attempt, and a silent one is still given up early.
 func (p *ConnPool) connectToURL(url string) (MuxConn, error) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
 	limit := URLDialFactor * p.DialTimeout(url, false)
-	defer p.cfg.Clock.AfterFunc(limit, cancel).Stop()
-	conn, err := p.cfg.DialURL(ctx, url)
+	var steps atomic.Int32
+	beginStep := func() {
+		step := steps.Add(1)
+		p.cfg.Clock.AfterFunc(limit, func() {
+			if steps.Load() == step {
+				cancel()
+			}
+		})
+	}
+	beginStep()
+	trace := &httptrace.ClientTrace{TLSHandshakeStart: beginStep, WroteHeaders: beginStep}
+	conn, err := p.cfg.DialURL(httptrace.WithClientTrace(ctx, trace), url)
 	if err != nil {
 		return nil, p.dialErr(url, err, limit)
 	}

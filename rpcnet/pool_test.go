@@ -1,10 +1,13 @@
 package rpcnet
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"net"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -124,5 +127,34 @@ func TestEachAddressOfANameIsDialled(t *testing.T) {
 	}
 	if got := strings.Join(m.to, " "); got != ":1 :2 :1" {
 		t.Errorf("dialled %s", got)
+	}
+}
+
+func TestEachStepOfDialingAURLHasATimeout(t *testing.T) {
+	const limit = URLDialFactor * DialTimeoutDefault
+	for _, answerAfter := range []time.Duration{limit * 3 / 4, limit * 5 / 4} {
+		synctest.Test(t, func(t *testing.T) {
+			near, far := net.Pipe()
+			go func() {
+				defer far.Close()
+				_, _ = http.ReadRequest(bufio.NewReader(far))
+				time.Sleep(answerAfter)
+				_, _ = io.WriteString(far, "HTTP/1.1 204 No Content\r\n\r\n")
+			}()
+			transport := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+				time.Sleep(limit * 3 / 4)
+				return near, nil
+			}}
+			dial := func(ctx context.Context, url string) (MuxConn, error) {
+				request, _ := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+				_, err := transport.RoundTrip(request)
+				return openConn{}, err
+			}
+			p := NewConnPool(PoolConfig{Clock: env.OSClock{}, DialTimeout: DialTimeoutDefault, DialURL: dial})
+			if _, err := p.connectToURL("http://far"); (err == nil) != (answerAfter < limit) {
+				t.Errorf("with an answer after %v: %v", answerAfter, err)
+			}
+			time.Sleep(answerAfter) // the server ends
+		})
 	}
 }
