@@ -103,15 +103,3 @@ func TestEndOfAGoroutine(t *testing.T) {
 		t.Fatal("it runs on")
 	}
 }
-
-// deep uses as many bytes of stack.
-//
-//go:noinline
-func deep(left int) int {
-	var frame [256]byte
-	if left <= 0 {
-		return 0
-	}
-	frame[left%len(frame)] = 1
-	return deep(left-len(frame)) + int(frame[0])
-}
