@@ -18,7 +18,10 @@ test('Baton does what plain Yjs does', async () => {
   const seeds =
     BATON_SEED?.split(',').map(Number) ??
     (BATON_LONG ? seedsFrom(randomInt(1000, 1e9), Number(BATON_LONG)) : seedsFrom(1, 4))
-  for (const seed of seeds) await run(seed)
+  for (const [i, seed] of seeds.entries()) {
+    if (BATON_LONG) console.log(`script ${i + 1} of ${seeds.length}: BATON_SEED=${seed}`)
+    await run(seed)
+  }
 })
 
 test('a script repeats from its seed', { skip: Boolean(BATON_SEED) }, async () => {
