@@ -14,7 +14,6 @@ import (
 )
 
 // releasedFile lists the fields and the values of enums that a release has had. WRITE_GOLDEN=1 adds today's.
-// WRITE_GOLDEN=anew replaces the list without a check, which is allowed only before the first published release.
 const releasedFile = "testdata/released.txt"
 
 func describeField(f protoreflect.FieldDescriptor) string {
@@ -70,10 +69,6 @@ func TestFormatsOnlyGrow(t *testing.T) {
 		collectFormats(f, today)
 		return true
 	})
-	if os.Getenv("WRITE_GOLDEN") == "anew" {
-		recordFormats(t, today)
-		return
-	}
 	collectUnleveledFields((&Entry{}).ProtoReflect().Descriptor(), released, logged)
 	collectUnleveledFields((&SnapshotRecord{}).ProtoReflect().Descriptor(), released, logged)
 	for _, line := range released {
