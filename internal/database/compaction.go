@@ -148,7 +148,7 @@ func (c *Compaction) removeUnusedValues(ctx context.Context, progress Progress) 
 	setbacksMax := setbacksBeforeCopy + int(c.on.Metrics().BlobFiles.LiveCount)
 	setbacks := 0
 	for unused := first; unused > 0; {
-		if setbacks >= setbacksBeforeCopy && c.hasSpaceForAllValues() {
+		if setbacks >= setbacksBeforeCopy && c.db.hasSpaceForAllValues(c.on) {
 			return c.rewriteTables(ctx, newValueSuspects, copyAllValues, progress)
 		}
 		if setbacks >= setbacksMax {
@@ -173,8 +173,8 @@ func (c *Compaction) removeUnusedValues(ctx context.Context, progress Progress) 
 }
 
 // hasSpaceForAllValues reports whether a copy of all separated values leaves the disk's reserve. One table may refer to them all.
-func (c *Compaction) hasSpaceForAllValues() bool {
-	return c.db.dir.cfg.DiskSpace.SpareBytes() >= c.on.Metrics().BlobFiles.ReferencedValueSize
+func (db *DB) hasSpaceForAllValues(in *instance) bool {
+	return db.dir.cfg.DiskSpace.SpareBytes() >= in.Metrics().BlobFiles.ReferencedValueSize
 }
 
 // unusedValueBytes is exact unless a table is virtual, for which pebble estimates the values that it uses.

@@ -323,6 +323,28 @@ func TestEraseCopiesOnlyWhatFits(t *testing.T) {
 	})
 }
 
+// scarceSpace is a disk that is not low yet, and takes all writes.
+type scarceSpace struct{ ampleSpace }
+
+func (scarceSpace) SpareBytes() uint64 { return 1 << 20 }
+
+// TestScatteredValuesAreCopiedOnlyIfTheyFit: a copy that does not fit would fill the disk and fail, again and again.
+func TestScatteredValuesAreCopiedOnlyIfTheyFit(t *testing.T) {
+	for space, wantCopy := range map[DiskSpace]bool{ampleSpace{}: true, scarceSpace{}: false} {
+		synctest.Test(t, func(t *testing.T) {
+			s := snapshotter{db: open(t, openDir(t, Config{FS: vfs.NewMem(), DiskSpace: space}), nil)}
+			s.fillAndDeleteSome(rand.New(rand.NewPCG(1, 1)), 20)
+			if err := s.reclaim(); err != nil {
+				t.Fatal(err)
+			}
+			written := s.db.Stats().CompactedBytes
+			if hasCopied := written > (scarceSpace{}).SpareBytes(); hasCopied != wantCopy {
+				t.Errorf("with %T, compactions have written %d bytes", space, written)
+			}
+		})
+	}
+}
+
 // tightSpace has space for nothing while full is set.
 type tightSpace struct{ full atomic.Bool }
 

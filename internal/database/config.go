@@ -152,7 +152,7 @@ func (db *DB) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 	switch copying := db.copying.Load(); {
 	case copying == copyAllValues:
 		p.MaxBlobReferenceDepth = 0
-	case copying == copyNoValues || low:
+	case copying == copyNoValues || low || !db.valuesFit.Load():
 		p.MaxBlobReferenceDepth = math.MaxInt32
 	}
 	return p

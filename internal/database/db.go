@@ -36,6 +36,8 @@ type DB struct {
 	writing   sync.Mutex // held while a batch is written to pebble
 	counters  counters
 
+	// valuesFit is the result of hasSpaceForAllValues at the last write-back. Pebble's callbacks cannot read its metrics.
+	valuesFit atomic.Bool
 	// wantsRewrite makes pebble rewrite one file of values, however few of them are unused.
 	wantsRewrite atomic.Bool
 	copying      atomic.Int32   // which separated values compactions copy; see copyScatteredValues

@@ -136,6 +136,7 @@ func (db *DB) writeBack(l *layer) error {
 	if err := db.awaitCompactions(); err != nil {
 		return err
 	}
+	db.valuesFit.Store(db.hasSpaceForAllValues(db.newest.Load()))
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return err
 	}
