@@ -164,7 +164,7 @@ class Comparison {
       [[], [], [], null],
     )
     const versionIn = ({ pages }, snapshot) =>
-      abridge(withSplitEmoji(contentOf(Y.createDocFromSnapshot(pages.get('ada').doc, snapshot))))
+      abridge(contentOf(Y.createDocFromSnapshot(pages.get('ada').doc, snapshot)))
     for (const [actual, expected] of this.#versions)
       assert.deepEqual(versionIn(baton, actual), versionIn(plain, expected))
     this.#checkErased(
@@ -242,14 +242,6 @@ class Comparison {
     this.connect({ user, isOnline: true })
     return this.settle()
   }
-}
-
-/**
- * Replaces each emoji of the text as Yjs does when it splits one (findings/yjs-version-loses-emoji.sh). Whether a version
- * keeps an emoji whose halves were deleted in turn depends on whether its document got the deletions singly or merged.
- */
-function withSplitEmoji(content) {
-  return { ...content, text: content.text.replaceAll('😀', '\ufffd\ufffd') }
 }
 
 /** Shortens the large values, for a report. */

@@ -118,7 +118,7 @@ export function applyEdit(doc, { kind, at, words, key, bytes, serial, isInPlace 
     case 'insert':
       return text.insert(placeIn(text), words)
     case 'delete':
-      return text.delete(itemOf(text), Math.min(3, text.length - itemOf(text)))
+      return deleteCharacters(text, itemOf(text), Math.min(itemOf(text) + 3, text.length))
     case 'set': {
       const former = fields.get(key) ?? { list: [null, -1.5] },
         value = isInPlace ? former : structuredClone(former)
@@ -138,6 +138,16 @@ export function applyEdit(doc, { kind, at, words, key, bytes, serial, isInPlace 
     default:
       return history?.[kind]()
   }
+}
+
+/**
+ * Deletes a range, but never half of an emoji, because plain Yjs has no single result for that. Whether an undo or a saved
+ * version still has the emoji depends on whether deletions arrive singly or merged (findings/yjs-version-loses-emoji.sh).
+ */
+function deleteCharacters(text, from, to) {
+  const startOfCharacter = at => (text.toString().codePointAt(at - 1) > 0xffff ? at - 1 : at)
+  const start = startOfCharacter(from)
+  text.delete(start, startOfCharacter(to) - start)
 }
 
 export function contentOf(doc) {
