@@ -36,7 +36,7 @@ type DB struct {
 	writing   sync.Mutex // held while a batch is written to pebble
 	counters  counters
 
-	// valuesFit is the result of hasSpaceForAllValues at the last write-back. Pebble's callbacks cannot read its metrics.
+	// valuesFit lets compactions copy separated values. Each write-back sets it to whether the disk has space for a copy of them all.
 	valuesFit atomic.Bool
 	// wantsRewrite makes pebble rewrite one file of values, however few of them are unused.
 	wantsRewrite atomic.Bool
