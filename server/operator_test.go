@@ -123,13 +123,11 @@ func TestFullClusterMakesSpace(t *testing.T) {
 // TestListsAreComplete: a list without a limit has all sessions, also beyond one page.
 func TestListsAreComplete(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, testcluster.Options{})
+	c := startCluster(t, testcluster.Options{Size: 1}) // so that no other node fences it while it is busy with the opens
 	ctx := rig.Context(t)
 	const sessions = admin.SessionsPageMax + 1
 	rig.Must(t, c.Nodes[0].OpenIdle(ctx, sessions))
-	for _, n := range c.Nodes {
-		rig.Must(t, n.Barrier(ctx))
-	}
+	rig.Must(t, c.Nodes[0].Barrier(ctx))
 	for limit, want := range map[int]int{0: sessions, 1_000_000: sessions, sessions - 1: sessions - 1, 7: 7} {
 		if list, err := c.Admin().Sessions(ctx, admin.SessionFilter{Limit: limit}); err != nil || len(list) != want {
 			t.Errorf("limit %d: %d sessions, want %d; error %v", limit, len(list), want, err)
