@@ -144,6 +144,7 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	}
 	if c.GetNode() != nil {
 		reply.MadeUS = tx.EntryTimeUS()
+		reply.Replayed = c.Reply.Replayed
 	}
 	p, code := planWrite(tx, s, c, pushesReceived(s, client, from.pushAck))
 	if code != wire.Code_OK {

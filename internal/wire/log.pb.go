@@ -4117,7 +4117,7 @@ type Reply struct {
 	Code          Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"` // OK, HANDLER_ERROR, HANDLER_PANIC, CANCELLED, …
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	Payload       []byte                 `protobuf:"bytes,4,opt,name=payload,proto3" json:"payload,omitempty"`
-	Replayed      bool                   `protobuf:"varint,5,opt,name=replayed,proto3" json:"replayed,omitempty"` // the reply comes from an idempotency record; the log ignores this field
+	Replayed      bool                   `protobuf:"varint,5,opt,name=replayed,proto3" json:"replayed,omitempty"` // the reply comes from an idempotency record
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

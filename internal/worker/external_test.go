@@ -128,6 +128,17 @@ func TestRepeatedKeyDoesNotRunAgain(t *testing.T) {
 	}
 }
 
+// TestResentRepeatIsStillMarked: a node that sends a call again gets the reply from its deduplication window.
+func TestResentRepeatIsStillMarked(t *testing.T) {
+	x := newExternalWorld(t)
+	first, repeat := x.keyed("k", ""), x.keyed("k", "")
+	x.want(x.send("b", first, repeat), "1", "again 1")
+	x.want(x.send("b", first, repeat), "1", "again 1")
+	x.rebuild()
+	x.want(x.send("b", first, repeat), "1", "again 1")
+	x.wantRuns(1)
+}
+
 func TestSameKeyThroughTwoNodesInOneBatch(t *testing.T) {
 	x := newExternalWorld(t)
 	x.member.write("block", "")

@@ -101,7 +101,7 @@ func (c *counters) countKeyOutcome(r *request, res *wire.Result, err error) {
 		return
 	}
 	switch code := cmp.Or(wire.CodeOf(err), res.GetReply().GetCode()); {
-	case err == nil && (r.external.replayed || res.GetReply().GetReplayed()):
+	case err == nil && res.GetReply().GetReplayed():
 		c.add(KeyReplayed)
 	case code == wire.Code_IDEMPOTENCY_KEY_REUSED:
 		c.add(KeyReused)

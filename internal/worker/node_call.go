@@ -201,7 +201,7 @@ func (l *callList) finish(b *batch, r *request, res *wire.Result, err error) {
 	}
 	switch code := wire.CodeOf(err); {
 	case err == nil:
-		l.addReply(r.concealReply(r.external.markReplayed(res.GetReply())))
+		l.addReply(r.concealReply(res.GetReply()))
 	case err == errNotServed, code == wire.Code_REPLY_CACHE_FULL:
 		l.end(errNotOwner)
 	case code == wire.Code_CLIENT_GONE, code == wire.Code_REPLY_GONE:

@@ -143,6 +143,8 @@ type Reply struct {
 	Digest  uint64
 	// MadeUS is the time of entries of a reply to a node. It is 0 for a client.
 	MadeUS uint64
+	// Replayed is set if the reply was copied from the idempotency record of an earlier call.
+	Replayed bool
 }
 
 var replies = table.Declare(&table.Table[Reply]{
@@ -158,6 +160,7 @@ var replies = table.Declare(&table.Table[Reply]{
 		codeErrorCode(c, &p.Code)
 		c.String(&p.Message)
 		c.Uint(&p.MadeUS)
+		c.Bool(&p.Replayed)
 	},
 	Rebase: func(p *Reply, shift table.Shift) { p.MadeUS = shift.Apply(table.EntryTime, p.MadeUS) },
 	Charge: func(p *Reply) int { return p.Size().Charge() },
@@ -177,7 +180,7 @@ func (p *Reply) Size() Size { return Size{1, len(p.Message) + len(p.Payload)} }
 
 // Proto converts the reply to its protobuf message.
 func (p *Reply) Proto() *wire.Reply {
-	return &wire.Reply{Seq: p.Seq, Code: p.Code, Message: p.Message, Payload: p.Payload}
+	return &wire.Reply{Seq: p.Seq, Code: p.Code, Message: p.Message, Payload: p.Payload, Replayed: p.Replayed}
 }
 
 func repliesOf(r table.Readable, s *Session, client string) iter.Seq[*Reply] {
