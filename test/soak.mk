@@ -1,14 +1,15 @@
 # The suites of make soak. The parts of a suite share one rig, which make builds and installs once for all of them.
 # A new scenario joins a suite.
 #
-# NAME.minutes is a suite's time limit on two idle cores. The limits of SOAK add up to at most two and a half hours.
+# NAME.minutes is a suite's time limit. The limits of SOAK add up to at most two and a half hours. That is too little for two
+# cores of 2 GHz, on which the suites need about ten hours of processor time; SLOWDOWN=6 multiplies the limits.
 # NAME.needs lists what a suite cannot install; see test/soak.sh.
 
 SOAK      := soak-go race-others soak-sim mutants soak-jepsen soak-sdk soak-web soak-operations test-disk soak-install
 LONG_RUNS := test-capacity test-replies test-endurance
 
 .PHONY: soak
-soak: ## before a release: the long suites, or SOAK="soak-sim mutants"; 2.5 hours
+soak: ## before a release: the long suites, for hours; on two cores, add SLOWDOWN=6
 	@MAKE='$(MAKE)' test/soak.sh $(foreach suite,$(SOAK),'$(suite) $(or $($(suite).minutes),0) $($(suite).needs)')
 
 .PHONY: list-weekly
