@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -27,7 +28,7 @@ func addUpgradeRoutes(o *Operator) {
 	addRouteVia(
 		o,
 		admin.MethodFinalizeUpgrade,
-		serve(o.cfg.Levels.Finalize),
+		serve(o.finalizeUpgrade),
 		func(ctx context.Context, req struct{}) (admin.Upgrade, error) {
 			if u, err := combineUpgrades(callAllCells(ctx, o, methodCheckUpgrade, req)); err != nil || u.From == u.To {
 				return u, err
@@ -39,6 +40,15 @@ func addUpgradeRoutes(o *Operator) {
 			return u, err
 		},
 	)
+}
+
+// finalizeUpgrade raises the level of this node's cell, and waits until each node that responds has applied that.
+func (o *Operator) finalizeUpgrade(ctx context.Context) (from, to uint32, err error) {
+	from, to, err = o.cfg.Levels.Finalize(ctx)
+	if err == nil {
+		roster.CallWorkers(ctx, o.cfg.Roster, o.cfg.Roster.Workers(), callCatchUp, struct{}{})
+	}
+	return from, to, err
 }
 
 // combineUpgrades returns the first error of a cell, or WRONG_VERSION if the cells' builds have different levels.
