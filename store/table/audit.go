@@ -55,8 +55,8 @@ func (r *Reader) Audit(pace func(bytes int) error) error {
 func (a *audit) run() error {
 	var all tally
 	for _, t := range tables {
-		if d := t.describe(); !d.inSpace {
-			if err := a.scan(Key{d.id}, func(key, value []byte) error { return a.addHolder(t, &all, key, value) }); err != nil {
+		if !t.inSpace {
+			if err := a.scan(Key{t.id}, func(key, value []byte) error { return a.addHolder(t, &all, key, value) }); err != nil {
 				return err
 			}
 		}
@@ -88,14 +88,14 @@ func (a *audit) scan(prefix Key, visit func(key, value []byte) error) (err error
 
 // addHolder audits one top-level row, which is a row outside any Space, and adds its hash and charged bytes to all. It
 // adds the spaces that the row holds to a.pending, and audits the pending spaces if they have reached their bound.
-func (a *audit) addHolder(t declared, all *tally, key, value []byte) error {
+func (a *audit) addHolder(t *schema, all *tally, key, value []byte) error {
 	spaces, err := t.audit(a, nil, all, key, value, true)
 	if err != nil {
 		return err
 	}
 	for _, s := range spaces {
 		if s.id != 0 {
-			pending := pendingSpace{*s, t.describe().suspended}
+			pending := pendingSpace{*s, t.suspended}
 			pending.holder = strings.Clone(s.holder) // it may share the memory of the whole row
 			a.pending = append(a.pending, pending)
 			a.pendingBytes += len(s.holder) + pendingOverheadBytes
@@ -126,7 +126,7 @@ func (a *audit) readSpace(s *pendingSpace) error {
 	prefix := s.prefix(nil)
 	err := a.scan(prefix, func(full, value []byte) error {
 		t, err := tableOf(full[len(prefix):])
-		if err != nil || !t.describe().inSpace {
+		if err != nil || !t.inSpace {
 			return Mismatch(fmt.Sprintf("the row %q belongs to no table", full))
 		}
 		_, err = t.audit(a, &s.Space, &got, full[len(prefix):], value, !s.suspended)
@@ -141,29 +141,29 @@ func (a *audit) readSpace(s *pendingSpace) error {
 // audit decodes one row, and adds its hash and charged bytes to sum. If indexed is set, it also records in a.excess the
 // index entries and sums that the row should have produced. It returns the spaces that the row holds. The key begins
 // with the table's id. The argument in is the space that contains the row, or nil.
-func (t *Table[V]) audit(a *audit, in *Space, sum *tally, key, value []byte, indexed bool) ([]*Space, error) {
-	v, err := t.Decode(key[1:], value)
+func (t *schema) audit(a *audit, in *Space, sum *tally, key, value []byte, indexed bool) ([]*Space, error) {
+	v, err := t.parse(key[1:], value)
 	if err != nil {
 		return nil, Mismatch(err.Error())
 	}
 	sum.add(key, value, t.charge(v))
 	if indexed {
-		a.list = t.In(in).derive(a.list, key[1:], v)
+		a.list = t.in(in).derive(a.list, key[1:], v)
 		list := a.list
-		for range t.Indexes {
+		for range t.indexes {
 			a.expectEntry(list.cutKey(), in)
 		}
-		for range t.Sums {
+		for range t.sums {
 			if key, counts := list.cutTerm(); key != nil {
 				a.excess[key[0]] += countsChecksum(key, counts)
 			}
 		}
 		a.expectEntry(list.cutKey(), in)
 	}
-	if t.Spaces == nil {
+	if t.spaces == nil {
 		return nil, nil
 	}
-	return t.Spaces(v), nil
+	return t.spaces(v), nil
 }
 
 func (a *audit) expectEntry(key Key, in *Space) {
@@ -188,17 +188,17 @@ func countsChecksum(key []byte, counts Counts) (sum uint64) {
 	return sum
 }
 
-func (t *Table[V]) subtractDerived(a *audit) error {
-	for _, x := range t.Indexes {
-		if err := a.subtractDerived(x.ID, entryChecksum); err != nil {
+func (t *schema) subtractDerived(a *audit) error {
+	for _, x := range t.indexes {
+		if err := a.subtractDerived(x.id, entryChecksum); err != nil {
 			return err
 		}
 	}
-	for _, s := range t.Sums {
-		if s.Extends {
+	for _, s := range t.sums {
+		if s.extends {
 			continue
 		}
-		if err := a.subtractDerived(s.ID, func(key, value []byte) uint64 { return countsChecksum(key, decodeCounts(value)) }); err != nil {
+		if err := a.subtractDerived(s.id, func(key, value []byte) uint64 { return countsChecksum(key, decodeCounts(value)) }); err != nil {
 			return err
 		}
 	}

@@ -90,7 +90,7 @@ func TestAuditNamesEachDamagedSpace(t *testing.T) {
 			return a.run()
 		}
 		for _, f := range added {
-			key := pages.In(&f.pages).fullKey(nil, Key("text"))
+			key := pages.In(&f.pages).rows.fullKey(nil, Key("text"))
 			value, _ := engine.Take(key, nil)
 			if err := run(); !errors.As(err, new(Mismatch)) || !strings.Contains(err.Error(), f.name) {
 				t.Errorf("batches of %d bytes: without the page of %q the audit returns %v", bytesMax, f.name, err)

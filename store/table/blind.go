@@ -17,8 +17,9 @@ func HashValue(value []byte) uint64 { return xxhash.Sum64(value) }
 // that the Space records no longer matches its rows.
 //
 // The table must be declared with InSpace, and must have no index, sum or expiry.
-func (p Rows[V]) PutBlind(w Writable, v *V, former *Former) {
-	tx := w.writer()
+func (p Rows[V]) PutBlind(w Writable, v *V, former *Former) { p.rows.putBlind(w.writer(), v, former) }
+
+func (p rows) putBlind(tx *Tx, v any, former *Former) {
 	p.space.allocate(tx)
 	relative, value := p.beginBlind(tx, v, former), p.t.encodeIn(tx, v)
 	p.space.add(relative, value, p.t.charge(v))
@@ -32,7 +33,10 @@ func (p Rows[V]) PutBlind(w Writable, v *V, former *Former) {
 // DeleteBlind deletes the row that has the key of v, without reading it. The row must exist, and former must describe
 // it. The restrictions of PutBlind apply.
 func (p Rows[V]) DeleteBlind(w Writable, v *V, former *Former) {
-	tx := w.writer()
+	p.rows.deleteBlind(w.writer(), v, former)
+}
+
+func (p rows) deleteBlind(tx *Tx, v any, former *Former) {
 	p.beginBlind(tx, v, former)
 	tx.engine.Delete(tx.fullKey)
 }
@@ -40,9 +44,9 @@ func (p Rows[V]) DeleteBlind(w Writable, v *V, former *Former) {
 // beginBlind does the part that PutBlind and DeleteBlind share. It builds the row's engine key in tx.fullKey, and
 // subtracts the replaced row, if any, from the hash and the byte count of the Space. It returns the engine key without
 // the prefix of the Space.
-func (p Rows[V]) beginBlind(tx *Tx, v *V, former *Former) (relative Key) {
+func (p rows) beginBlind(tx *Tx, v any, former *Former) (relative Key) {
 	prefix := p.space.prefix(tx.fullKey[:0])
-	tx.fullKey = p.t.Key(append(prefix, p.t.ID), v)
+	tx.fullKey = p.t.key(append(prefix, p.t.id), v)
 	relative = tx.fullKey[len(prefix):]
 	if former != nil {
 		p.space.addHashed(hashRow(relative, former.ValueHash), -former.Charge)

@@ -60,11 +60,13 @@ func (d *decodedRows) drop(key Key) {
 // Edit returns the row with the given key for the caller to modify, or nil if there is none. Unlike Get it caches the
 // decoded row, so the table must be declared with Hot. The caller must pass the row to Put or Delete before it calls
 // Edit with the same key again, and must not use the row after that Put or Delete.
-func (t *Table[V]) Edit(w Writable, key Key) *V {
-	tx, p := w.writer(), t.In(nil)
+func (t *Table[V]) Edit(w Writable, key Key) *V { return typed[*V](t.schema.edit(w.writer(), key)) }
+
+func (t *schema) edit(tx *Tx, key Key) any {
+	p := t.in(nil)
 	tx.fullKey = p.fullKey(tx.fullKey[:0], key)
 	if r := tx.decoded.byKey[string(tx.fullKey)]; r != nil {
-		return r.row.(*V)
+		return r.row
 	}
 	value, ok := tx.engine.Get(tx.fullKey)
 	if !ok {
@@ -79,21 +81,23 @@ func (t *Table[V]) Edit(w Writable, key Key) *V {
 
 // Peek returns the row with the given key, or nil. If Edit has cached the row, Peek returns the cached row instead of
 // decoding a copy, so the caller must neither modify nor keep the result.
-func (t *Table[V]) Peek(r Readable, key Key) *V {
+func (t *Table[V]) Peek(r Readable, key Key) *V { return typed[*V](t.schema.peek(r, key)) }
+
+func (t *schema) peek(r Readable, key Key) any {
 	if decoded := r.reader().decoded; decoded != nil {
-		if kept := decoded.byKey[string(t.In(nil).fullKey(NewKey(), key))]; kept != nil {
-			return kept.row.(*V)
+		if kept := decoded.byKey[string(t.in(nil).fullKey(NewKey(), key))]; kept != nil {
+			return kept.row
 		}
 	}
-	return t.Get(r, key)
+	return t.in(nil).get(r, key)
 }
 
 // putDecoded is the fast path of Put for a row that Edit has returned and still caches: it stores the row without
 // reading the former version. For any other row it changes nothing and returns false.
-func (t *Table[V]) putDecoded(tx *Tx, v *V) bool {
-	tx.fullKey = t.Key(append(tx.fullKey[:0], t.ID), v)
+func (t *schema) putDecoded(tx *Tx, v any) bool {
+	tx.fullKey = t.key(append(tx.fullKey[:0], t.id), v)
 	r := tx.decoded.byKey[string(tx.fullKey)]
-	if r == nil || r.row != any(v) {
+	if r == nil || r.row != v {
 		return false
 	}
 	value, charge := t.encodeIn(tx, v), t.charge(v)
@@ -101,9 +105,9 @@ func (t *Table[V]) putDecoded(tx *Tx, v *V) bool {
 	tx.engine.Set(tx.fullKey, value)
 	tx.r.totals.addHashed(r.hash, -r.charge)
 	tx.r.totals.addHashed(hash, charge)
-	tx.derived[0] = t.In(nil).derive(tx.derived[0], tx.fullKey[1:], v)
-	t.In(nil).updateDerived(tx, r.derived, tx.derived[0])
-	if !t.Hot(v) {
+	tx.derived[0] = t.in(nil).derive(tx.derived[0], tx.fullKey[1:], v)
+	t.in(nil).updateDerived(tx, r.derived, tx.derived[0])
+	if !t.hot(v) {
 		tx.decoded.drop(tx.fullKey)
 		return true
 	}

@@ -35,31 +35,36 @@ type Expiry[V any] struct {
 	Removed func(w Writable, v *V)
 }
 
-type expiryRule struct {
-	clock  Clock
-	prompt bool
+// expiry is an Expiry without its type parameter.
+type expiry struct {
+	clock   Clock
+	at      func(v any) *uint64
+	graceUS uint64
+	prompt  bool
+	removed func(w Writable, v any)
 }
 
 // end returns the time at which Sweep removes the row, which is its expiry time plus GraceUS. It returns 0 if the row
 // does not expire.
-func (e *Expiry[V]) end(v *V) uint64 {
-	if *e.At(v) == 0 {
+func (e *expiry) end(v any) uint64 {
+	at := *e.at(v)
+	if at == 0 {
 		return 0
 	}
-	return saturatingAdd(*e.At(v), e.GraceUS)
+	return saturatingAdd(at, e.graceUS)
 }
 
 func saturatingAdd(a, b uint64) uint64 { return a + min(b, math.MaxUint64-a) }
 
 // expiryKey appends to k the engine key of the row's entry in the expiry index. It returns nil if the row does not
 // expire.
-func (p Rows[V]) expiryKey(k, rowKey Key, v *V) Key {
-	at := p.t.Expiry.end(v)
+func (p rows) expiryKey(k, rowKey Key, v any) Key {
+	at := p.t.expiry.end(v)
 	if at == 0 {
 		return nil
 	}
 	// Rows with the same time expire in the same order on all replicas, because all number their spaces alike.
-	k = append(k, expiryID, p.t.ID).Uint(at)
+	k = append(k, expiryID, p.t.id).Uint(at)
 	if p.space != nil {
 		k = k.Uint(p.space.id)
 	}
@@ -75,9 +80,9 @@ func Sweep(w Writable, now Times, spaceOf func(holder string) *Space) {
 	}
 }
 
-func (t *Table[V]) sweep(w Writable, now Times, spaceOf func(holder string) *Space) {
-	tx, e := w.writer(), t.Expiry
-	if e == nil || now[e.Clock] < tx.nextExpiry[t.ID] {
+func (t *schema) sweep(w Writable, now Times, spaceOf func(holder string) *Space) {
+	tx, e := w.writer(), t.expiry
+	if e == nil || now[e.clock] < tx.nextExpiry[t.id] {
 		return
 	}
 	type entry struct {
@@ -85,24 +90,24 @@ func (t *Table[V]) sweep(w Writable, now Times, spaceOf func(holder string) *Spa
 		holder string
 	}
 	var due []entry
-	tx.nextExpiry[t.ID] = math.MaxUint64
-	Range{}.scan(tx.engine, Key{expiryID, t.ID}, func(rest Key, holder []byte) bool {
+	tx.nextExpiry[t.id] = math.MaxUint64
+	Range{}.scan(tx.engine, Key{expiryID, t.id}, func(rest Key, holder []byte) bool {
 		at, key := rest.CutUint()
-		if at > now[e.Clock] || len(due) == sweepMax {
-			tx.nextExpiry[t.ID] = at
+		if at > now[e.clock] || len(due) == sweepMax {
+			tx.nextExpiry[t.id] = at
 			return false
 		}
 		due = append(due, entry{key, string(holder)})
 		return true
 	})
 	for _, d := range due {
-		rows := Rows[V]{t: t}
-		if t.InSpace {
+		p := rows{t: t}
+		if t.inSpace {
 			_, d.key = d.key.CutUint()
-			rows.space = spaceOf(d.holder)
+			p.space = spaceOf(d.holder)
 		}
-		if v := rows.change(tx, d.key, nil, nil, true); v != nil && e.Removed != nil {
-			e.Removed(w, v)
+		if v := p.change(tx, d.key, nil, nil, true); v != nil && e.removed != nil {
+			e.removed(w, v)
 		}
 	}
 }
@@ -112,13 +117,12 @@ func (t *Table[V]) sweep(w Writable, now Times, spaceOf func(holder string) *Spa
 // time.
 func NextExpiry(r Readable, jumpedUS uint64) (us uint64, ok bool) {
 	for _, t := range tables {
-		d := t.describe()
-		if d.expiry == nil || !d.expiry.prompt {
+		if t.expiry == nil || !t.expiry.prompt {
 			continue
 		}
-		Range{}.scan(r.reader().src, Key{expiryID, d.id}, func(rest Key, _ []byte) bool {
+		Range{}.scan(r.reader().src, Key{expiryID, t.id}, func(rest Key, _ []byte) bool {
 			at, _ := rest.CutUint()
-			if d.expiry.clock == EntryTime {
+			if t.expiry.clock == EntryTime {
 				at = saturatingAdd(at, jumpedUS)
 			}
 			if !ok || at < us {
@@ -154,12 +158,12 @@ func (s Shift) Apply(clock Clock, us uint64) uint64 {
 	return max(to-min(to, from-us), 1)
 }
 
-// rebase converts the times and log positions in a row that was imported from another cell to those of this cell's log.
-func (t *Table[V]) rebase(v *V, s Shift) {
-	if e := t.Expiry; e != nil {
-		*e.At(v) = s.Apply(e.Clock, *e.At(v))
+// shift converts the times and log positions in a row that was imported from another cell to those of this cell's log.
+func (t *schema) shift(v any, s Shift) {
+	if e := t.expiry; e != nil {
+		*e.at(v) = s.Apply(e.clock, *e.at(v))
 	}
-	if t.Rebase != nil {
-		t.Rebase(v, s)
+	if t.rebase != nil {
+		t.rebase(v, s)
 	}
 }

@@ -9,7 +9,7 @@ import (
 // ErrUnknownTable is the error for a row of a table that this build does not declare.
 var ErrUnknownTable = errors.New("the row belongs to an unknown table")
 
-func tableOf(key []byte) (declared, error) {
+func tableOf(key []byte) (*schema, error) {
 	if len(key) == 0 || key[0] < firstFreeID {
 		return nil, errMalformed
 	}
@@ -28,7 +28,7 @@ func (r *Reader) Export(write func(Row) error) (err error) {
 		return err == nil
 	}
 	for _, t := range tables {
-		from := Key{t.describe().id}
+		from := Key{t.id}
 		r.src.Scan(from, from.PrefixEnd(), func(key, value []byte) bool {
 			if !visit(key, value) {
 				return false
@@ -82,10 +82,10 @@ func (l *Loader) Add(row Row) error {
 	if err != nil {
 		return err
 	}
-	if t.describe().inSpace || slices.Compare(row.Key, l.last) <= 0 {
+	if t.inSpace || slices.Compare(row.Key, l.last) <= 0 {
 		return fmt.Errorf("row %q is out of order or repeated", row.Key)
 	}
-	l.last, l.suspended, l.got = append(l.last[:0], row.Key...), t.describe().suspended, l.got[:0]
+	l.last, l.suspended, l.got = append(l.last[:0], row.Key...), t.suspended, l.got[:0]
 	l.want, _, err = t.putEncoded(l.tx, nil, row.Key[1:], row.Value, true)
 	for _, s := range l.want {
 		l.got = append(l.got, &Space{id: s.id, holder: s.holder})
@@ -101,7 +101,7 @@ func (l *Loader) addToSpace(row Row) error {
 		return err
 	}
 	i := slices.IndexFunc(l.got, func(s *Space) bool { return s.id == id })
-	if i < 0 || id == 0 || !t.describe().inSpace {
+	if i < 0 || id == 0 || !t.inSpace {
 		return fmt.Errorf("row %q does not follow the holder of its space", row.Key)
 	}
 	_, existed, err := t.putEncoded(l.tx, l.got[i], key[1:], row.Value, !l.suspended)

@@ -86,12 +86,12 @@ func (s *Space) Suspend(w Writable) {
 	}
 }
 
-func (t *Table[V]) suspend(tx *Tx, in *Space) {
-	if !t.InSpace || !t.hasDerived() || in.id == 0 {
+func (t *schema) suspend(tx *Tx, in *Space) {
+	if !t.inSpace || !t.hasDerived() || in.id == 0 {
 		return
 	}
-	for _, v := range slices.Collect(t.In(in).All(&tx.r)) {
-		t.In(in).reindex(tx, t.Key(NewKey(), v), v, nil)
+	for _, v := range t.in(in).collect(&tx.r) {
+		t.in(in).reindex(tx, t.key(NewKey(), v), v, nil)
 	}
 }
 
@@ -103,14 +103,15 @@ func (s *Space) Resume(w Writable, shift Shift) {
 	}
 }
 
-func (t *Table[V]) resume(tx *Tx, in *Space, s Shift) {
-	if !t.InSpace || !t.hasDerived() && t.Rebase == nil || in.id == 0 {
+func (t *schema) resume(tx *Tx, in *Space, s Shift) {
+	needsUpdate := t.hasDerived() || t.rebase != nil
+	if !t.inSpace || !needsUpdate || in.id == 0 {
 		return
 	}
-	for _, v := range slices.Collect(t.In(in).All(&tx.r)) {
-		t.In(in).reindex(tx, t.Key(NewKey(), v), nil, v)
-		t.rebase(v, s)
-		t.In(in).Put(tx, v)
+	for _, v := range t.in(in).collect(&tx.r) {
+		t.in(in).reindex(tx, t.key(NewKey(), v), nil, v)
+		t.shift(v, s)
+		t.in(in).put(tx, v)
 	}
 }
 
@@ -163,10 +164,15 @@ func (row Row) Check(inSpace bool) error {
 	if err != nil {
 		return err
 	}
-	if d := t.describe(); inSpace && !d.inSpace || !inSpace && !d.travels {
-		return fmt.Errorf("the rows of %s do not come from other cells in this way", d.name)
+	isExpected := t.travels
+	if inSpace {
+		isExpected = t.inSpace
 	}
-	return t.check(row.Key[1:], row.Value)
+	if !isExpected {
+		return fmt.Errorf("the rows of %s do not come from other cells in this way", t.name)
+	}
+	_, err = t.parse(row.Key[1:], row.Value)
+	return err
 }
 
 // Stage adds a row that Page has returned in another cell to s, which collects the rows of a session that is being
@@ -182,11 +188,10 @@ func (s *Space) Stage(w Writable, row Row) {
 // rows follow.
 func Traveling(r Readable, from, to Key, after []byte, maxBytes int) (rows []Row, more bool) {
 	for _, t := range tables {
-		d := t.describe()
-		if !d.travels || more {
+		if !t.travels || more {
 			continue
 		}
-		start, end := append(Key{d.id}, from...), append(Key{d.id}, to...)
+		start, end := append(Key{t.id}, from...), append(Key{t.id}, to...)
 		if slices.Compare(start, after) <= 0 {
 			start = Key(after).Next()
 		}
@@ -206,10 +211,10 @@ func Adopt(w Writable, row Row, s Shift) {
 	byID[row.Key[0]].adopt(w.writer(), row.Key[1:], row.Value, s)
 }
 
-func (t *Table[V]) adopt(tx *Tx, key Key, value []byte, s Shift) {
-	if !t.Has(&tx.r, key) {
+func (t *schema) adopt(tx *Tx, key Key, value []byte, s Shift) {
+	if !t.has(&tx.r, key) {
 		v := t.mustDecode(new(Coder), key, value)
-		t.rebase(v, s)
-		t.Put(tx, v)
+		t.shift(v, s)
+		t.put(tx, v)
 	}
 }
