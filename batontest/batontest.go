@@ -28,7 +28,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/memcluster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Cluster is the cluster of one test. Use its methods from the test's goroutine: they end the test
@@ -92,7 +92,7 @@ func (c *Cluster) AwaitTasks(session string) {
 		c.Settle()
 		applied := c.world.Log.NextEntry()
 		var timers []*wire.Timer
-		c.world.Log.View(func(st *store.Reader) { timers = st.Row(session).GetTimers() })
+		c.world.Log.View(func(st *state.Reader) { timers = st.Row(session).GetTimers() })
 		if !slices.ContainsFunc(timers, isBusyTask) {
 			return
 		}

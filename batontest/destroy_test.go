@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -44,14 +44,14 @@ func TestDestroyNeedsNoSpace(t *testing.T) {
 			c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: limits}})
 			batontest.Call(s, destroy, none{})
 			c.Advance(time.Second)
-			c.Log().View(func(st *store.Reader) {
+			c.Log().View(func(st *state.Reader) {
 				if st.Header("s") != nil {
 					t.Errorf("with the limits %v, the session still exists", limits)
 				}
 			})
 			c.Log().Commit(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{DiskBudget: 1 << 30}}})
 			c.AdvanceWithPolls(time.Minute)
-			c.Log().View(func(st *store.Reader) {
+			c.Log().View(func(st *state.Reader) {
 				if keys := st.Row("account").GetState(); len(keys) != 1 || string(keys[0].GetValue()) != "2" {
 					t.Errorf("with the limits %v, the account has %v, want two bills", limits, keys)
 				}

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // FailedWork settles, and returns the number of alarms, results of tasks and returned messages that a session keeps
@@ -26,6 +26,6 @@ func (c *Cluster) RetryFailures(session string) (err error) {
 
 func (c *Cluster) listKept(session string) (list []worker.Kept) {
 	c.Settle()
-	c.world.Log.View(func(st *store.Reader) { list = worker.ListKept(st.Row(session)) })
+	c.world.Log.View(func(st *state.Reader) { list = worker.ListKept(st.Row(session)) })
 	return list
 }

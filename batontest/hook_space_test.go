@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -51,7 +51,7 @@ func TestHooksOutlastAFullCluster(t *testing.T) {
 		c.AdvanceWithPolls(2 * time.Minute)
 		setBudget(1 << 30)
 		c.AdvanceWithPolls(2 * time.Minute)
-		c.Log().View(func(st *store.Reader) {
+		c.Log().View(func(st *state.Reader) {
 			if archived := st.Row("archive").GetState(); len(archived) != 2 || st.HasSession("cart") {
 				t.Errorf("the archive has %v, and the cart exists: %v", archived, st.HasSession("cart"))
 			}

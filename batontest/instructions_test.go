@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -58,7 +59,7 @@ func TestRecordTape(t *testing.T) {
 // batchCounted joins the counted entries. A Write names the position of its session's last change, so it gets the new one.
 func (r recording) batchCounted() (batches []*wire.Entry) {
 	position := func(counted, place int) uint64 {
-		return uint64(len(r.setup)+1+counted)<<store.PositionBits | uint64(place)
+		return uint64(len(r.setup)+1+counted)<<state.PositionBits | uint64(place)
 	}
 	moved := map[uint64]uint64{}
 	for i, e := range r.counted {

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -106,7 +106,7 @@ func (op operation) record(t *testing.T, sessions, rounds int) recording {
 		}
 		c.Settle()
 		r.counted = c.Log().Entries()[len(r.setup):]
-		c.Log().View(func(st *store.Reader) { r.hash = st.Hash() })
+		c.Log().View(func(st *state.Reader) { r.hash = st.Hash() })
 	})
 	return r
 }
@@ -205,7 +205,7 @@ func (s *scene) sleep() {
 func putToSleep(t *testing.T, c *batontest.Cluster, id string, number uint64) {
 	t.Helper()
 	cmd := &wire.Sleep{Number: number, Sessions: []string{id}}
-	c.Log().View(func(st *store.Reader) { cmd.Owner, cmd.IdleSince = st.Location(id).GetOwner(), st.Position() })
+	c.Log().View(func(st *state.Reader) { cmd.Owner, cmd.IdleSince = st.Location(id).GetOwner(), st.Position() })
 	c.Log().Commit(&wire.Command{Kind: &wire.Command_Sleep{Sleep: cmd}})
 	if c.Owner(id) != "" {
 		t.Fatalf("%s is awake", id)
@@ -249,7 +249,7 @@ func (s *scene) drain() (times int) {
 		Nonce: []byte("drain"), Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: node,
 	}}})[0].GetJob()
 	s.Advance(time.Second)
-	s.Log().View(func(st *store.Reader) { job = st.Job(job.GetId()) })
+	s.Log().View(func(st *state.Reader) { job = st.Job(job.GetId()) })
 	if job.GetState() != wire.JobState_JOB_STATE_DONE {
 		s.t.Fatalf("the drain has not ended: %v", job)
 	}

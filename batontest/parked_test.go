@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const unreadBytes = 600 << 10
@@ -65,7 +65,7 @@ func wantUnread(t *testing.T, c *batontest.Cluster, s *batontest.Session, want b
 	t.Helper()
 	c.Settle()
 	got := false
-	c.Log().View(func(st *store.Reader) {
+	c.Log().View(func(st *state.Reader) {
 		if h := st.Header(s.ID()); h != nil {
 			all, own := h.CollectionCounts()
 			got = all > own
@@ -92,7 +92,7 @@ func TestUnreadMessagesLastAnHourAndProlongNoTTL(t *testing.T) {
 		c.Advance(3 * time.Minute)
 		wantUnread(t, c, long, false)
 		c.Advance(32 * time.Minute)
-		c.Log().View(func(st *store.Reader) {
+		c.Log().View(func(st *state.Reader) {
 			if st.HasSession(long.ID()) {
 				t.Error("the session has outlived its TTL")
 			}

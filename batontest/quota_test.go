@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A guest's call sets an alarm, which starts a task, whose result sends a message, whose handler stores an item.
@@ -37,7 +37,7 @@ func TestWorkPassesItsUserOn(t *testing.T) {
 		batontest.Call(c.Join("eve", c.Open("ada", baton.OpenOptions{Shared: true})), begin, none{})
 		c.RestartNodes()
 		c.AdvanceWithPolls(2 * time.Minute)
-		c.Log().View(func(st *store.Reader) {
+		c.Log().View(func(st *state.Reader) {
 			if got := st.SessionsOfUser("eve", "", 10); len(got) != 1 || got[0].ID != "archive" || got[0].Bytes < 10_000 {
 				t.Errorf("these sessions count for Eve: %v", got)
 			}
@@ -115,7 +115,7 @@ func TestAlarmsInManyRoomsShareTheQuotaOfTheirUser(t *testing.T) {
 			batontest.Call(c.Join("eve", c.Open(fmt.Sprint("host", i), baton.OpenOptions{Shared: true})), remind, none{})
 		}
 		c.Advance(30 * time.Second)
-		c.Log().View(func(st *store.Reader) {
+		c.Log().View(func(st *state.Reader) {
 			if used := st.RowBytes(); used > 3*quota {
 				t.Errorf("the rooms have %d bytes", used)
 			}

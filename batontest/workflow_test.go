@@ -21,7 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/backend"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -111,7 +111,7 @@ func (f *workflow) wantResults(want ...string) {
 // listJournals returns the names of the session's journals.
 func (f *workflow) listJournals() (names []string) {
 	f.Settle()
-	f.Log().View(func(st *store.Reader) {
+	f.Log().View(func(st *state.Reader) {
 		for _, c := range st.Row("s").GetCollections() {
 			if wire.IsJournal(c.GetName()) {
 				names = append(names, c.GetName())
@@ -124,7 +124,7 @@ func (f *workflow) listJournals() (names []string) {
 func (f *workflow) discard() {
 	f.t.Helper()
 	var kept []worker.Kept
-	f.Log().View(func(st *store.Reader) { kept = worker.ListKept(st.Row("s")) })
+	f.Log().View(func(st *state.Reader) { kept = worker.ListKept(st.Row("s")) })
 	if len(kept) != 1 {
 		f.t.Fatalf("the session keeps %v", kept)
 	}
@@ -301,7 +301,7 @@ func TestSessionOfAWaitingTaskSleepsAndDoesNotExpire(t *testing.T) {
 		f.Advance(time.Second)
 		f.wantResults("ok")
 		f.Advance(2 * time.Hour)
-		f.Log().View(func(st *store.Reader) {
+		f.Log().View(func(st *state.Reader) {
 			if st.Header("s") != nil {
 				t.Error("the session does not expire after its task")
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -36,7 +36,7 @@ func (c *Cluster) LogBytes() uint64 { return c.log.BytesWritten() }
 // reads the backup's progress from the replica. Every node keeps those entries, because any node may become the leader
 // and have to upload them.
 type archiveWait struct {
-	view  func(func(*store.Reader))
+	view  func(func(*state.Reader))
 	group interface {
 		ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
 	}
@@ -46,7 +46,7 @@ type archiveWait struct {
 func (c *Cluster) archiveWait() archiveWait { return archiveWait{c.fsm.View, c, c.cfg.Clock} }
 
 func (a archiveWait) progress() (p *wire.ArchiveProgress) {
-	a.view(func(st *store.Reader) { p = st.Archive() })
+	a.view(func(st *state.Reader) { p = st.Archive() })
 	return p
 }
 
@@ -62,7 +62,7 @@ func (a archiveWait) oldestUnarchived() uint64 {
 // Grace returns the longest time that an erasure waits for the continuous backup to upload the log, or 0 if there is no
 // continuous backup.
 func (a archiveWait) Grace() (d time.Duration) {
-	a.view(func(st *store.Reader) {
+	a.view(func(st *state.Reader) {
 		if st.Archive() != nil {
 			d = min(st.EraseWithin()/archiveGraceDivisor, archiveGraceMax)
 		}
@@ -83,7 +83,7 @@ func (a archiveWait) AwaitShipped(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	wanted := res[0].GetPosition() >> store.PositionBits
+	wanted := res[0].GetPosition() >> state.PositionBits
 	for end := a.clock.Now() + a.Grace(); err == nil && a.oldestUnarchived() <= wanted && a.clock.Now() < end; {
 		err = env.Sleep(ctx, a.clock, archivePoll)
 	}

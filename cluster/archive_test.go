@@ -6,7 +6,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -24,7 +24,7 @@ func TestLogWaitsForTheArchiveWithinItsBound(t *testing.T) {
 		&wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: policy}}},
 	)
 	rig.Must(t, err)
-	needed := res[0].GetPosition()>>store.PositionBits + 1
+	needed := res[0].GetPosition()>>state.PositionBits + 1
 	w := register(t, n, "worker")
 	epoch, seq := w.session(t, n, "s"), uint64(0)
 	isKeptAfter := func(writes int) bool {

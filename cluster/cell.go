@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // methodAddCell asks the leader of the cluster's first cell, which keeps the list of all cells, to add a new cell. The
@@ -116,12 +116,12 @@ func (s survey) firstLeader() *wire.FindResp {
 func (f *cellFinder) describe(req *wire.FindReq, resp *wire.FindResp) {
 	resp.Cell, resp.LogId, resp.CellRemoved = f.name, f.c.record.LogID(), f.c.record.IsCellRemoved()
 	if resp.Leads = f.c.group.LeaderTerm() != nil; resp.Leads {
-		f.c.fsm.View(func(st *store.Reader) { resp.HasCells = st.Cells().Enabled() })
+		f.c.fsm.View(func(st *state.Reader) { resp.HasCells = st.Cells().Enabled() })
 	}
 	if req.GetCell() == f.name || len(resp.GetClusterId()) == 0 {
 		return
 	}
-	f.c.fsm.View(func(st *store.Reader) {
+	f.c.fsm.View(func(st *state.Reader) {
 		cells := st.Cells()
 		var workers []*wire.WorkerRow
 		for _, m := range cells.List().GetMembers() {
@@ -147,7 +147,7 @@ func (f *cellFinder) describe(req *wire.FindReq, resp *wire.FindResp) {
 }
 
 // foreignNodeNames returns the names of the other cells' nodes.
-func foreignNodeNames(cells store.Cells) (names []string) {
+func foreignNodeNames(cells state.Cells) (names []string) {
 	for _, r := range cells.Others() {
 		for _, w := range r.GetWorkers() {
 			names = append(names, w.GetName())
@@ -319,7 +319,7 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 	}
 	begin := &wire.InitCluster{Cell: &wire.NewCell{Id: res.GetCell(), Name: req.GetName(), LogId: req.GetLogId(), Epochs: res.GetEpoch()}}
 	roster := &wire.CopyRoster{ClockUs: c.LogTimeUS()}
-	c.fsm.View(func(st *store.Reader) {
+	c.fsm.View(func(st *state.Reader) {
 		row, cells := st.Cluster(), st.Cells()
 		begin.ClusterId, begin.RedisBudget, begin.FeatureLevel = row.GetClusterId(), row.GetRedisBudget(), st.FeatureLevel()
 		begin.DiskBudget = row.GetDiskBudget()
@@ -338,7 +338,7 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 // clients on to other cells.
 func (f *cellFinder) recordRemoval() error {
 	var removed bool
-	f.c.fsm.View(func(st *store.Reader) { removed = st.Cells().List().HasRemoved(st.Cells().ID()) })
+	f.c.fsm.View(func(st *state.Reader) { removed = st.Cells().List().HasRemoved(st.Cells().ID()) })
 	if !removed || f.c.record.IsCellRemoved() {
 		return nil
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Cluster is this node's membership in its cluster. All methods are safe for concurrent use.
@@ -221,11 +221,11 @@ func (c *Cluster) groupConfig() group.Config {
 		Probe:            cfg.Probe,
 		OldestUnarchived: c.archiveWait().oldestUnarchived,
 		ProbeAfter: func() (after time.Duration) {
-			c.fsm.View(func(st *store.Reader) { after = st.LeaseDuration() / 2 })
+			c.fsm.View(func(st *state.Reader) { after = st.LeaseDuration() / 2 })
 			return after
 		},
 		Zone: func(id string) (zone string) {
-			c.fsm.View(func(st *store.Reader) { zone = st.Worker(id).GetZone() })
+			c.fsm.View(func(st *state.Reader) { zone = st.Worker(id).GetZone() })
 			return zone
 		},
 		OnElected: func(r *group.Term, commit commitFunc) error {
@@ -250,23 +250,23 @@ func (c *Cluster) FSM() *fsm.FSM { return c.fsm }
 // onApplied runs on Raft's FSM goroutine after each applied entry and each restored snapshot. It tells the Raft group
 // of the progress, and updates what this node derives from the replica: the jumps of log time, the sets of voters, and
 // the record in the data directory.
-func (c *Cluster) onApplied(index uint64, events []store.Event) {
-	if len(events) > 0 && events[0].Kind == store.EventRestored {
-		c.fsm.View(func(s *store.Reader) { c.group.NotifyRestored(s.EntryTimeUS()) })
+func (c *Cluster) onApplied(index uint64, events []state.Event) {
+	if len(events) > 0 && events[0].Kind == state.EventRestored {
+		c.fsm.View(func(s *state.Reader) { c.group.NotifyRestored(s.EntryTimeUS()) })
 	}
-	if slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventTimeJumped || e.Kind == store.EventRestored }) {
-		c.fsm.View(func(s *store.Reader) { c.jumpedUS.Store(s.JumpedUS()) })
+	if slices.ContainsFunc(events, func(e state.Event) bool { return e.Kind == state.EventTimeJumped || e.Kind == state.EventRestored }) {
+		c.fsm.View(func(s *state.Reader) { c.jumpedUS.Store(s.JumpedUS()) })
 	}
 	c.group.NotifyApplied(index)
 	c.recordVoters(events)
 	if c.cell.name != "" &&
-		slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventCells || e.Kind == store.EventRestored }) {
+		slices.ContainsFunc(events, func(e state.Event) bool { return e.Kind == state.EventCells || e.Kind == state.EventRestored }) {
 		if err := c.cell.recordRemoval(); err != nil {
 			c.group.StopOnFatalError(err)
 		}
 	}
 	for _, e := range events {
-		if e.Kind == store.EventCluster || e.Kind == store.EventRestored {
+		if e.Kind == state.EventCluster || e.Kind == state.EventRestored {
 			// This happens once per cluster, or after a restore, so a disk sync is
 			// affordable.
 			if err := c.recordClusterID(); err != nil {
@@ -280,20 +280,20 @@ func (c *Cluster) onApplied(index uint64, events []store.Event) {
 // recordVoters does nothing unless events show a change of the voters or a restored snapshot. It then passes the new
 // set of voters to the tracking of leases (L4), and has the voters' clocks checked. It also records the number of
 // voters and the addresses of the other servers in the data directory.
-func (c *Cluster) recordVoters(events []store.Event) {
+func (c *Cluster) recordVoters(events []state.Event) {
 	for _, e := range events {
-		if e.Kind != store.EventVoters && e.Kind != store.EventRestored {
+		if e.Kind != state.EventVoters && e.Kind != state.EventRestored {
 			continue
 		}
 		now := env.BootTime(c.cfg.Clock)
 		var config uint64
 		var voters []string
-		c.fsm.View(func(s *store.Reader) {
+		c.fsm.View(func(s *state.Reader) {
 			config, voters = s.Voters()
-			c.formerVoters.applyConfig(now, config, voters, e.Kind == store.EventRestored)
+			c.formerVoters.applyConfig(now, config, voters, e.Kind == state.EventRestored)
 		})
 		c.timeKeeper.notifyVotersChanged()
-		if e.Kind == store.EventVoters && len(voters) > 1 {
+		if e.Kind == state.EventVoters && len(voters) > 1 {
 			c.group.GoUnlessClosing(c.recordPeers)
 		}
 		size := min(group.OddVoters(len(voters)), VotersMin)
@@ -308,7 +308,7 @@ func (c *Cluster) recordVoters(events []store.Event) {
 func (c *Cluster) recordClusterID() error {
 	var row *wire.ClusterRow
 	var logID []byte
-	c.fsm.View(func(s *store.Reader) { row, logID = s.Cluster(), s.Cells().Row().GetLogId() })
+	c.fsm.View(func(s *state.Reader) { row, logID = s.Cluster(), s.Cells().Row().GetLogId() })
 	if len(row.GetClusterId()) == 0 {
 		return nil
 	}
@@ -319,7 +319,7 @@ func (c *Cluster) recordClusterID() error {
 // elected leader, and does nothing if the state already has an id.
 func (c *Cluster) initCluster(commit func([]*wire.Command) ([]*wire.Result, error)) error {
 	var row *wire.ClusterRow
-	c.fsm.View(func(s *store.Reader) { row = s.Cluster() })
+	c.fsm.View(func(s *state.Reader) { row = s.Cluster() })
 	if len(row.GetClusterId()) > 0 {
 		return nil
 	}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -93,7 +93,7 @@ func TestGroupSpansEntries(t *testing.T) {
 			t.Fatalf("command %d is at %d, the next at %d", i, res[i].GetPosition(), res[i+1].GetPosition())
 		}
 	}
-	if first, last := res[0].GetPosition()>>store.PositionBits, res[count-1].GetPosition()>>store.PositionBits; first == last {
+	if first, last := res[0].GetPosition()>>state.PositionBits, res[count-1].GetPosition()>>state.PositionBits; first == last {
 		t.Errorf("%d commands are in one entry", count)
 	}
 }
@@ -238,7 +238,7 @@ func TestRestartOfAllWithData(t *testing.T) {
 	// The committed time counts. A leader's own time runs ahead of it, and what
 	// it had not committed ends with its term.
 	cluster, before := nodes[0].c.record.ClusterID(), uint64(0)
-	nodes[0].c.FSM().View(func(st *store.Reader) { before = st.TimeUS() })
+	nodes[0].c.FSM().View(func(st *state.Reader) { before = st.TimeUS() })
 	if err := nodes[0].c.TakeSnapshot(); err != nil {
 		t.Fatal(err)
 	}
@@ -459,7 +459,7 @@ func TestLogTimeIsElapsedTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	var us uint64
-	n.c.FSM().View(func(s *store.Reader) { us = s.TimeUS() })
+	n.c.FSM().View(func(s *state.Reader) { us = s.TimeUS() })
 	if us >= uint64(testTime.Microseconds()) {
 		t.Errorf("log time %d µs took a clock's figure for elapsed time", us)
 	}
@@ -550,7 +550,7 @@ func TestFollowersLearnOfWhatTheyAwait(t *testing.T) {
 	for _, n := range others {
 		rig.Eventually(t, "the follower has the worker", func() bool {
 			found := false
-			n.c.FSM().View(func(s *store.Reader) { found = s.Worker("worker") != nil })
+			n.c.FSM().View(func(s *state.Reader) { found = s.Worker("worker") != nil })
 			return found
 		})
 		// Its own barrier.

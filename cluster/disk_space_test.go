@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -218,7 +218,7 @@ func TestErasure(t *testing.T) {
 		rig.Eventually(
 			t,
 			"the erasure on "+n.name,
-			func() bool { return n.c.Reclaimer.Status().Erased > res[0].GetPosition()>>store.PositionBits },
+			func() bool { return n.c.Reclaimer.Status().Erased > res[0].GetPosition()>>state.PositionBits },
 		)
 		if left := append(filesWith(n, short), filesWith(n, long)...); len(left) > 0 {
 			t.Errorf("%s has deleted values in %v", n.name, left)

@@ -24,7 +24,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -408,7 +408,7 @@ func (w *testWorker) write(id string, epoch, seq uint64) *wire.Command {
 }
 
 func rowOf(n *testNode, id string) (row *wire.SessionRow) {
-	n.c.FSM().View(func(s *store.Reader) { row = s.Row(id) })
+	n.c.FSM().View(func(s *state.Reader) { row = s.Row(id) })
 	return row
 }
 

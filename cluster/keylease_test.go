@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -54,7 +54,7 @@ func keyOp(kind wire.KeyOpKind) []*wire.KeyOp {
 }
 
 func (n *testNode) readKeys(ops []*wire.KeyOp) (a *wire.KeyAnswer) {
-	n.c.keyspace.ReadIfLeased(func(s *store.Reader, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
+	n.c.keyspace.ReadIfLeased(func(s *state.Reader, clock uint64) { a = s.QueryKeys(&wire.KeyQuery{Ops: ops}, clock) })
 	return a
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // levelTimeout bounds the request to one server.
@@ -28,14 +29,14 @@ type Levels struct {
 	cfg     *Config
 	record  *datadir.Record
 	group   *group.Group
-	view    func(func(*store.Reader))
+	view    func(func(*state.Reader))
 	applied atomic.Uint32 // the cluster's level in the local state machine
 }
 
 // recordApplied copies the cluster's feature level from the local state machine to l.applied, and records it in the
 // data directory. Call it whenever that level may have changed.
 func (l *Levels) recordApplied() error {
-	l.view(func(st *store.Reader) { l.applied.Store(st.FeatureLevel()) })
+	l.view(func(st *state.Reader) { l.applied.Store(st.FeatureLevel()) })
 	return l.record.RaiseLevel(l.applied.Load())
 }
 
@@ -139,7 +140,7 @@ func (l *Levels) callServers(ctx context.Context, prepare uint32) error {
 			continue
 		}
 		name := s.ID
-		l.view(func(st *store.Reader) { name = cmp.Or(st.Worker(s.ID).GetName(), name) })
+		l.view(func(st *state.Reader) { name = cmp.Or(st.Worker(s.ID).GetName(), name) })
 		ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 		resp, err := methodLevel.Call(ctx, l.cfg.Peers, s.Addr, &wire.LevelReq{Prepare: prepare})
 		cancel()

@@ -5,6 +5,7 @@ import (
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // This fails to compile if the Raft group can build a larger log entry than package fsm accepts.
@@ -15,7 +16,7 @@ type machine struct{ *fsm.FSM }
 
 func (machine) Encode(e *wire.Entry) ([]byte, error)    { return fsm.EncodeEntry(e) }
 func (machine) EntryTime(data []byte) (uint64, bool)    { return fsm.EntryTime(data) }
-func (machine) IndexOf(r *wire.Result) uint64           { return r.GetPosition() >> store.PositionBits }
+func (machine) IndexOf(r *wire.Result) uint64           { return r.GetPosition() >> state.PositionBits }
 func (machine) IsValidCommand(cmd *wire.Command) bool   { return cmd.GetKind() != nil }
 func (machine) FollowsPrevious(cmd *wire.Command) bool  { return cmd.GetWrite().GetFollows() }
 func (machine) WrittenSession(cmd *wire.Command) string { return cmd.GetWrite().GetSession() }
@@ -26,12 +27,12 @@ func (machine) Noop() *wire.Command {
 }
 
 func (m machine) Index() (index uint64) {
-	m.View(func(s *store.Reader) { index = s.Index() })
+	m.View(func(s *state.Reader) { index = s.Index() })
 	return index
 }
 
 func (m machine) Voters() (voters group.VoterConfig, index uint64) {
-	m.View(func(s *store.Reader) {
+	m.View(func(s *state.Reader) {
 		voters.Index, voters.Voters = s.Voters()
 		index = s.Index()
 	})
@@ -41,7 +42,7 @@ func (m machine) Voters() (voters group.VoterConfig, index uint64) {
 // UsesLeaderLease reports whether any Redis gateway has ever registered to write keys. Only reads of Redis keys rely on
 // the leader's lease, so a cluster without them need not maintain that lease.
 func (m machine) UsesLeaderLease() (used bool) {
-	m.View(func(s *store.Reader) { used = s.HasKeyWriters() })
+	m.View(func(s *state.Reader) { used = s.HasKeyWriters() })
 	return used
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // methodMarker asks the leader to evaluate a read marker without a log entry. A read marker is the command with which a
@@ -95,7 +95,7 @@ func (c *Cluster) answerMarker(ctx context.Context, r *group.Term, m *wire.ReadM
 	if !c.group.ConfirmTermWithQuorum(ctx, r.Number(), asker, theirs) {
 		return nil
 	}
-	c.fsm.View(func(s *store.Reader) {
+	c.fsm.View(func(s *state.Reader) {
 		if s.Index() >= committed {
 			res = s.CheckReadMarker(m)
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -102,7 +102,7 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 	w := register(t, nodes[0], "w")
 	leader, _ := leaderOf(t, nodes)
 	held, release := make(chan struct{}, 1), make(chan struct{})
-	leader.c.FSM().Subscribe(func(uint64, []store.Event) {
+	leader.c.FSM().Subscribe(func(uint64, []state.Event) {
 		select {
 		case held <- struct{}{}:
 			<-release

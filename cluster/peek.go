@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // methodPeek asks the leader for its applied log position and for the owner of a session; see Cluster.Peek.
@@ -30,7 +30,7 @@ func (c *Cluster) Peek(ctx context.Context, session string) (index uint64, loc *
 	if res == nil {
 		return 0, nil, wire.Errorf(wire.Code_UNAVAILABLE, "no leader has confirmed the read")
 	}
-	return res.GetPosition() >> store.PositionBits, res.GetLocation(), nil
+	return res.GetPosition() >> state.PositionBits, res.GetLocation(), nil
 }
 
 func (c *Cluster) servePeek(ctx context.Context, req *wire.PeekReq) (*wire.MarkerResp, error) {
@@ -44,7 +44,7 @@ func (c *Cluster) servePeek(ctx context.Context, req *wire.PeekReq) (*wire.Marke
 // request both are zero.
 func (c *Cluster) answerPeek(ctx context.Context, session, asker string, theirs uint64) (res *wire.Result) {
 	if term := c.group.LeaderTerm(); term != nil && c.group.ConfirmRead(ctx, term, asker, theirs) {
-		c.fsm.View(func(st *store.Reader) { res = &wire.Result{Position: st.Position(), Location: st.Location(session)} })
+		c.fsm.View(func(st *state.Reader) { res = &wire.Result{Position: st.Position(), Location: st.Location(session)} })
 	}
 	return res
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The peer calls that renew leases and agree on fences.
@@ -157,7 +157,7 @@ func (c *Cluster) GrantRenewal(worker string, r lease.Renewal) lease.Grant {
 func (c *Cluster) leaseFacts(worker string, incarnation uint64) (f lease.Facts) {
 	var applied uint64
 	var in VoterConfig
-	c.fsm.View(func(s *store.Reader) {
+	c.fsm.View(func(s *state.Reader) {
 		applied = s.Index()
 		in.Index, in.Voters = s.Voters()
 		row := s.Worker(worker)
@@ -182,7 +182,7 @@ func (c *Cluster) hasQuorum() bool {
 func (c *Cluster) forgetEndedIncarnations() {
 	var applied, epochs uint64
 	current := map[uint64]bool{}
-	c.fsm.View(func(s *store.Reader) {
+	c.fsm.View(func(s *state.Reader) {
 		applied, epochs = s.Index(), s.Epochs()
 		for _, w := range s.Workers() {
 			if w.GetState() != wire.WorkerState_WORKER_STATE_FENCED {

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The calls that nodes make to find, form and join a cluster.
@@ -190,7 +190,7 @@ func (c *Cluster) serveJoin(ctx context.Context, req *wire.JoinReq) (*wire.JoinR
 // has forgotten its Raft votes, and could vote twice in one term.
 func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 	var row *wire.WorkerRow
-	c.fsm.View(func(st *store.Reader) { row = st.Worker(req.GetNode()) })
+	c.fsm.View(func(st *state.Reader) { row = st.Worker(req.GetNode()) })
 	if !req.GetFresh() || row == nil {
 		return nil
 	}
@@ -209,7 +209,7 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 // alive, or to a node of another cell. The caller holds the lock on changes of the servers.
 func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) error {
 	var foreign []string
-	c.fsm.View(func(st *store.Reader) { foreign = foreignNodeNames(st.Cells()) })
+	c.fsm.View(func(st *state.Reader) { foreign = foreignNodeNames(st.Cells()) })
 	if slices.Contains(foreign, req.GetName()) {
 		return nodeNameError(req.GetName())
 	}
@@ -253,7 +253,7 @@ func (c *Cluster) resolveServerName(ctx context.Context, s Server, wanted string
 		return c.cfg.Name, true
 	}
 	var row *wire.WorkerRow
-	c.fsm.View(func(st *store.Reader) { row = st.Worker(s.ID) })
+	c.fsm.View(func(st *state.Reader) { row = st.Worker(s.ID) })
 	if row != nil && (c.group.SeemsDead(s.ID) || row.GetName() != wanted) {
 		return row.GetName(), false
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -58,7 +58,7 @@ var (
 type timeKeeper struct {
 	self  string
 	group *group.Group
-	view  func(func(*store.Reader))
+	view  func(func(*state.Reader))
 	clock env.Clock
 	log   *slog.Logger
 	// votersChanged wakes timeKeeper.run for an early check of the clocks. It has capacity 1.
@@ -86,7 +86,7 @@ func (k *timeKeeper) serveWallClock(context.Context, *wire.WallClockReq) (*wire.
 // election is not delayed. After an error the leader must not accept commands yet.
 func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 	var recorded *wire.WallClock
-	k.view(func(s *store.Reader) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
+	k.view(func(s *state.Reader) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
 	own := k.clock.Wall().UnixMicro() - int64(r.LogTimeUS(k.clock))
 	slack := recorded.GetOffsetUs() - own
 	if slack >= 0 && slack < wire.TimeJumpMin.Microseconds() { // a clock that is far behind could hide an outage
@@ -155,7 +155,7 @@ func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Dura
 	var recorded *wire.WallClock
 	var voters []string
 	var nowUS uint64
-	k.view(func(s *store.Reader) {
+	k.view(func(s *state.Reader) {
 		_, voters = s.Voters()
 		recorded, nowUS = s.WallClock(), s.TimeUS()
 	})
@@ -187,7 +187,7 @@ func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Dura
 // the replica's record of the wall clock from before the last commit.
 func (k *timeKeeper) logOutcome(before *wire.WallClock) {
 	var now *wire.WallClock
-	k.view(func(s *store.Reader) { now = s.WallClock() })
+	k.view(func(s *state.Reader) { now = s.WallClock() })
 	if jump := now.GetJumpedUs() - before.GetJumpedUs(); jump > 0 {
 		k.log.Info("log time has jumped ahead to make up for an outage", "jump", time.Duration(jump)*time.Microsecond)
 	} else if now.GetPendingUs() > 0 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A backup is a snapshot as one file, which does not depend on the format of the database. Version 6. Numbers are big-endian.
@@ -69,7 +70,7 @@ func errNewerFile(why error) error {
 }
 
 // WriteSnapshot writes a snapshot file. It does not sync.
-func WriteSnapshot(w io.Writer, s *store.Snapshot) error {
+func WriteSnapshot(w io.Writer, s *state.Snapshot) error {
 	b := blockWriter{w: w}
 	header := binary.BigEndian.AppendUint32([]byte(fileMagic), fileVersion)
 	if _, err := w.Write(header); err != nil {

@@ -15,6 +15,8 @@ import (
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/keyspace"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // FSM implements raft.FSM over a store. Raft calls Apply, Snapshot and Restore from one
@@ -41,8 +43,8 @@ type FSM struct {
 	// settings is the state's row with the settings, which every request reads, also within View.
 	settings atomic.Pointer[wire.ClusterRow]
 
-	subs subscribers[store.Event]
-	keys subscribers[store.KeyEvent]
+	subs subscribers[state.Event]
+	keys subscribers[keyspace.Event]
 
 	watchers sessionWatchers
 }
@@ -69,13 +71,13 @@ func (f *FSM) Apply(l *raft.Log) any { return f.applyLog(l, (*store.Store).Apply
 
 // ApplyWithoutResults is Apply for an entry whose results nobody reads.
 func (f *FSM) ApplyWithoutResults(l *raft.Log) {
-	f.applyLog(l, func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []store.Event) {
+	f.applyLog(l, func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []state.Event) {
 		return nil, s.ApplyWithoutResults(index, e)
 	})
 }
 
 // applyFunc applies an entry to a store.
-type applyFunc func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []store.Event)
+type applyFunc func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []state.Event)
 
 func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 	if l.Type != raft.LogCommand {
@@ -98,7 +100,7 @@ func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 	if f.db != nil {
 		f.db.AwaitWriteBack() // before readers are locked out
 	}
-	results, events, keys := f.applyEntry(l.Index, e, func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []store.Event) {
+	results, events, keys := f.applyEntry(l.Index, e, func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []state.Event) {
 		began := f.now() // after the wait for readers, which a replay does not have
 		results, events := apply(s, index, e)
 		f.backlog.addEntry(len(l.Data), f.now()-began)
@@ -112,7 +114,7 @@ func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 	return results
 }
 
-func (f *FSM) applyEntry(index uint64, e *wire.Entry, apply applyFunc) ([]*wire.Result, []store.Event, []store.KeyEvent) {
+func (f *FSM) applyEntry(index uint64, e *wire.Entry, apply applyFunc) ([]*wire.Result, []state.Event, []keyspace.Event) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if last := f.store.Index(); index <= last {
@@ -134,7 +136,7 @@ func (f *FSM) StoreConfiguration(index uint64, c raft.Configuration) {
 	f.changing.Lock()
 	defer f.changing.Unlock()
 	f.mu.Lock()
-	var events []store.Event
+	var events []state.Event
 	if index > f.store.Index() {
 		events = f.store.SetVoters(index, VotersOf(c))
 		f.hashes.add(point{index, f.store.Hash()})
@@ -180,15 +182,15 @@ func (s *subscribers[E]) notify(index uint64, events []E) {
 // Subscribe registers fn to be called after each entry is applied. fn runs on the FSM
 // goroutine without the lock, so it may call View. ev is empty for most entries. fn
 // must not block, because that delays all later entries.
-func (f *FSM) Subscribe(fn func(index uint64, ev []store.Event)) { f.subs.add(fn) }
+func (f *FSM) Subscribe(fn func(index uint64, ev []state.Event)) { f.subs.add(fn) }
 
 // SubscribeKeys is like Subscribe for keyspace events. fn is called only for entries
 // that have such events.
-func (f *FSM) SubscribeKeys(fn func(index uint64, ev []store.KeyEvent)) { f.keys.add(fn) }
+func (f *FSM) SubscribeKeys(fn func(index uint64, ev []keyspace.Event)) { f.keys.add(fn) }
 
 // View runs fn under the read lock. fn must be quick, and must not
 // retain the reader. It may retain the values that the reader's methods return.
-func (f *FSM) View(fn func(*store.Reader)) {
+func (f *FSM) View(fn func(*state.Reader)) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	fn(f.store.Reader)
@@ -220,7 +222,7 @@ func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 // Backup is the state of one moment. Entries continue to be applied while it is open.
 type Backup struct {
 	Index uint64 // of its last entry
-	Part  store.BackupPart
+	Part  state.BackupPart
 	// Write writes the state as a snapshot file. It can be called once.
 	Write func(io.Writer) error
 	// Close releases the state.

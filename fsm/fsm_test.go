@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -42,7 +42,7 @@ func TestUnreadableEntryHalts(t *testing.T) {
 		t.Fatal("something was applied")
 	}
 	// The lock is free: the node can still be looked at while it stops.
-	f.View(func(*store.Reader) {})
+	f.View(func(*state.Reader) {})
 }
 
 func TestOtherLogTypesAreIgnored(t *testing.T) {
@@ -64,20 +64,20 @@ func TestRefusalsAreResults(t *testing.T) {
 func TestSubscribe(t *testing.T) {
 	f := onDisk(t, nil, raft.NewInmemSnapshotStore())
 	var got []string
-	f.Subscribe(func(index uint64, ev []store.Event) {
-		f.View(func(s *store.Reader) { // outside the lock, and after the entry
+	f.Subscribe(func(index uint64, ev []state.Event) {
+		f.View(func(s *state.Reader) { // outside the lock, and after the entry
 			got = append(got, fmt.Sprint("a", index, s.Index(), ev))
 		})
 	})
-	f.Subscribe(func(index uint64, _ []store.Event) { got = append(got, fmt.Sprint("b", index)) })
+	f.Subscribe(func(index uint64, _ []state.Event) { got = append(got, fmt.Sprint("b", index)) })
 	apply(t, f, 4, initCommands()...)
 	apply(t, f, 6)
 	takeSnapshot(t, f)
 	rig.Must(t, f.Restore(openNewest(t, f)))
 	want := fmt.Sprint([]string{
-		fmt.Sprint("a", 4, 4, []store.Event{{Kind: store.EventCluster}, {Kind: store.EventWorker, Worker: "w1"}}), "b4",
-		fmt.Sprint("a", 6, 6, []store.Event{}), "b6",
-		fmt.Sprint("a", 6, 6, []store.Event{{Kind: store.EventRestored}}), "b6",
+		fmt.Sprint("a", 4, 4, []state.Event{{Kind: state.EventCluster}, {Kind: state.EventWorker, Worker: "w1"}}), "b4",
+		fmt.Sprint("a", 6, 6, []state.Event{}), "b6",
+		fmt.Sprint("a", 6, 6, []state.Event{{Kind: state.EventRestored}}), "b6",
 	})
 	if fmt.Sprint(got) != want {
 		t.Fatalf("got  %v\nwant %v", got, want)
@@ -153,10 +153,10 @@ func TestConcurrentReaders(t *testing.T) {
 					return
 				default:
 				}
-				f.View(func(s *store.Reader) {
+				f.View(func(s *state.Reader) {
 					s.Row("s000001")
-					s.Sessions(store.Page{Limit: 5})
-					s.OwnerlessSessions(store.Page{Limit: 5})
+					s.Sessions(state.Page{Limit: 5})
+					s.OwnerlessSessions(state.Page{Limit: 5})
 					s.Counts()
 				})
 				f.HashAt(5)

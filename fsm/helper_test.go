@@ -68,8 +68,8 @@ func encodeFor(t testing.TB, f *FSM, index uint64, cmds ...*wire.Command) []byte
 	changed := map[string]uint64{}
 	for place, c := range cmds {
 		if w := c.GetWrite(); w != nil {
-			var sum store.Summary
-			f.View(func(s *store.Reader) { sum, _ = s.Session(w.Session) })
+			var sum state.Summary
+			f.View(func(s *state.Reader) { sum, _ = s.Session(w.Session) })
 			w.Seen = max(sum.Change, changed[w.Session])
 		}
 		changed[c.Session()] = state.CommandPosition(index, place)
@@ -108,7 +108,7 @@ func populated(t testing.TB, n, size int) *FSM {
 
 func snapshotFile(t testing.TB, f *FSM) []byte {
 	t.Helper()
-	var snap *store.Snapshot
+	var snap *state.Snapshot
 	f.mu.Lock()
 	snap = f.store.Snapshot()
 	f.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A segment is a run of applied log entries as one file. Version 1. It has the layout of a backup (backup_file.go), but its
@@ -169,7 +170,7 @@ func (f *FSM) Replay(e *wire.SegmentEntry, decoded *wire.Entry) {
 	if f.db != nil {
 		f.db.AwaitWriteBack()
 	}
-	f.applyEntry(e.GetIndex(), decoded, func(s *store.Store, index uint64, _ *wire.Entry) ([]*wire.Result, []store.Event) {
+	f.applyEntry(e.GetIndex(), decoded, func(s *store.Store, index uint64, _ *wire.Entry) ([]*wire.Result, []state.Event) {
 		if decoded == nil {
 			return nil, s.SetVoters(index, e.GetVoters())
 		}

@@ -3,7 +3,7 @@ package fsm
 import (
 	"sync"
 
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // sessionWatchers holds the channels of WatchSession, by session id.
@@ -37,14 +37,14 @@ func (f *FSM) WatchSession(id string) (changed <-chan struct{}, stop func()) {
 }
 
 // wake signals the watchers of the sessions that have pushed, or that an event names.
-func (w *sessionWatchers) wake(pushed []string, events []store.Event) {
+func (w *sessionWatchers) wake(pushed []string, events []state.Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, id := range pushed {
 		w.signal(id)
 	}
 	for _, e := range events {
-		if e.Kind == store.EventSession || e.Kind == store.EventAccess {
+		if e.Kind == state.EventSession || e.Kind == state.EventAccess {
 			w.signal(e.Session)
 		}
 	}

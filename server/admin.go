@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Migrate moves a session to another node. target is that node's name or id, or
@@ -123,7 +123,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	}
 	if n.serves.Load() {
 		l.Backup = n.backupStatus()
-		n.cluster.FSM().View(func(st *store.Reader) { l.DifferingSettings = n.cfg.differingSettings(st) })
+		n.cluster.FSM().View(func(st *state.Reader) { l.DifferingSettings = n.cfg.differingSettings(st) })
 		l.Stopping = n.departure.UnderWay()
 		l.KeysProblem = n.rules.KeysProblem()
 		l.IgnoresAuth = n.cfg.Authorize != nil && rules.NamesKeys(n.cluster.FSM().AccessRules().Find(wire.RuleAuth).GetValue())

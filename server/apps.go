@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/task"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // openApps constructs the pool of apps, if the node has a web port. It returns the worker's
@@ -27,7 +27,7 @@ func (n *Node) openApps() (handler.Application, room.Handlers, task.Apps) {
 		Tuning:     n.tuning(),
 		ChargeTime: n.callers.ChargeAppTime, Clock: n.cfg.Clock,
 		Nodes: func() (nodes []app.Node) {
-			view(func(st *store.Reader) { nodes = listWebPorts(st, scheme) })
+			view(func(st *state.Reader) { nodes = listWebPorts(st, scheme) })
 			return nodes
 		},
 		// The worker and the back end are constructed later, and before the first app connects.
@@ -50,7 +50,7 @@ func (n *Node) reportApps(context.Context) error {
 
 // listWebPorts returns the web ports of the workers of all cells. It includes fenced workers, so that an app
 // reconnects to a restarted node before that node gets sessions.
-func listWebPorts(st *store.Reader, scheme string) (nodes []app.Node) {
+func listWebPorts(st *state.Reader, scheme string) (nodes []app.Node) {
 	for _, w := range append(st.Workers(), roster.ListForeignWorkers(st)...) {
 		e := w.GetEndpoint()
 		nodes = append(nodes, app.Node{Name: w.GetName(), URL: cmp.Or(e.GetWebUrl(), scheme+e.UserAddr())})

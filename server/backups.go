@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Backups configures the continuous backup of a cluster that has none yet. The first node that starts with it sets the
@@ -92,7 +92,7 @@ func (n *Node) checkBackupTarget(ctx context.Context, p *wire.BackupPolicy) erro
 		return err
 	}
 	var lineage archive.Lineage
-	n.cluster.FSM().View(func(st *store.Reader) { lineage = archive.LineageOf(archive.ChainOf(st).Cluster) })
+	n.cluster.FSM().View(func(st *state.Reader) { lineage = archive.LineageOf(archive.ChainOf(st).Cluster) })
 	_, err = env.NewHangGuard().Run(ctx, func() error {
 		if _, err := lineage.FindUsage(ctx, target); err != nil {
 			return err

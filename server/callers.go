@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // UserRateDefault is the default of Config.UserRate, in bytes a second.
@@ -50,7 +50,7 @@ func (n *Node) openGate(context.Context) error {
 func (n *Node) resizeUserPool() {
 	for env.Sleep(n.ctx, n.cfg.Clock, time.Second) == nil {
 		var keyBytes uint64
-		n.cluster.FSM().View(func(st *store.Reader) { keyBytes, _ = st.RedisBudget() })
+		n.cluster.FSM().View(func(st *state.Reader) { keyBytes, _ = st.RedisBudget() })
 		n.budget.SetUserBytes(n.cfg.memory().UserBytes(int(keyBytes) + n.budget.SessionStats().Bytes))
 	}
 }

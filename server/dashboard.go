@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/observe/dashboard"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // dashboardTimeout bounds the work for one request of the dashboard.
@@ -32,7 +32,7 @@ func (n *Node) findAPIToken(hash []byte) (t *wire.APIToken, err error) {
 	if err := n.stale.confirmForOperator(n.ctx); err != nil {
 		return nil, err
 	}
-	find := func(st *store.Reader) { t, err = st.APITokenByHash(hash), st.Cells().CheckServing() }
+	find := func(st *state.Reader) { t, err = st.APITokenByHash(hash), st.Cells().CheckServing() }
 	n.cluster.FSM().View(find)
 	if leader, _ := n.cluster.Leader(); t != nil || err != nil || leader != "" {
 		return t, err

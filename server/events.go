@@ -4,28 +4,28 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // eventQueue passes the state machine's events to handle, in order, on a
 // separate goroutine, so that the state machine never blocks.
 type eventQueue struct {
-	handle func([]store.Event)
+	handle func([]state.Event)
 	mu     sync.Mutex
 	wake   *sync.Cond
-	queue  []store.Event
+	queue  []state.Event
 	closed bool
 	done   chan struct{}
 }
 
-func newEventQueue(handle func([]store.Event)) *eventQueue {
+func newEventQueue(handle func([]state.Event)) *eventQueue {
 	q := &eventQueue{handle: handle, done: make(chan struct{})}
 	q.wake = sync.NewCond(&q.mu)
 	go q.run()
 	return q
 }
 
-func (q *eventQueue) put(events []store.Event) {
+func (q *eventQueue) put(events []state.Event) {
 	q.mu.Lock()
 	q.queue = append(q.queue, events...)
 	q.mu.Unlock()
@@ -34,7 +34,7 @@ func (q *eventQueue) put(events []store.Event) {
 
 func (q *eventQueue) run() {
 	defer close(q.done)
-	var batch []store.Event
+	var batch []state.Event
 	for {
 		q.mu.Lock()
 		for len(q.queue) == 0 && !q.closed {
@@ -61,8 +61,8 @@ func (q *eventQueue) close() {
 // handleEvents passes the state machine's events to the worker and wakes the
 // director. It reloads the key ring first, because the worker may need new keys
 // for these events.
-func (n *Node) handleEvents(events []store.Event) {
-	if slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventKeys || e.Kind == store.EventRestored }) {
+func (n *Node) handleEvents(events []state.Event) {
+	if slices.ContainsFunc(events, func(e state.Event) bool { return e.Kind == state.EventKeys || e.Kind == state.EventRestored }) {
 		if err := n.keys.Reload(); err != nil {
 			n.fail(err)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The first leader's configuration gives the settings their values, in the cluster's first entry. A later node changes
@@ -59,7 +60,7 @@ func (n *Node) foundingCommands(clusterID []byte) ([]*wire.Command, error) {
 // compareSettings logs the configured values that are not in force, and offers the configured backups.
 func (n *Node) compareSettings(ctx context.Context) error {
 	var names []string
-	n.cluster.FSM().View(func(st *store.Reader) { names = n.cfg.differingSettings(st) })
+	n.cluster.FSM().View(func(st *state.Reader) { names = n.cfg.differingSettings(st) })
 	if len(names) > 0 {
 		n.cfg.Log.Warn("this node follows the cluster's settings, not its own values: see `baton settings`", "settings", names)
 	}
@@ -79,7 +80,7 @@ func (n *Node) offerBackupPolicy(ctx context.Context) bool {
 	own.Keys, _ = n.cfg.BackupKeys.Texts()
 	own.By = "start of " + n.cfg.Name
 	var policy *wire.BackupPolicy
-	n.cluster.FSM().View(func(st *store.Reader) { policy = st.BackupPolicy() })
+	n.cluster.FSM().View(func(st *state.Reader) { policy = st.BackupPolicy() })
 	if store.PolicyWithFlags(policy, own) == policy {
 		return true
 	}
@@ -97,7 +98,7 @@ func makerOf(node *pki.Identity) *wire.Maker {
 }
 
 // differingSettings returns admin.NodeStatus.DifferingSettings.
-func (c *Config) differingSettings(st *store.Reader) (names []string) {
+func (c *Config) differingSettings(st *state.Reader) (names []string) {
 	note := func(name string, differs bool) {
 		if differs {
 			names = append(names, name)

@@ -6,7 +6,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/observe/history"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // openHistory constructs the meter, and the history that stores its figures. The history closes
@@ -19,7 +19,7 @@ func (n *Node) openHistory(context.Context) error {
 	})
 	n.cluster.Reclaimer.OnErase(func(index uint64) error {
 		return n.history.Erase(index, func(id string) (exists bool) {
-			n.cluster.FSM().View(func(st *store.Reader) { exists = st.HasSession(id) })
+			n.cluster.FSM().View(func(st *state.Reader) { exists = st.HasSession(id) })
 			return exists
 		})
 	})

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
 	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // openGateways connects the HTTP API to other cells.
@@ -44,7 +44,7 @@ func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 		},
 		AllowOrigin: func(r *http.Request) bool { return n.web.gateway.AllowOrigin(r) }, // the gateway needs the API, so it is constructed later
 	})
-	n.cluster.FSM().Subscribe(func(_ uint64, events []store.Event) { api.Observe(events) })
+	n.cluster.FSM().Subscribe(func(_ uint64, events []state.Event) { api.Observe(events) })
 	n.spawn(func() { api.Run(n.ctx) })
 	return api
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/listing"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // ListOptions selects a page of sessions; see [Node.ListSessions]. The zero value selects the first page of all sessions.
@@ -78,7 +78,7 @@ func (n *Node) listInAllCells(ctx context.Context, r listing.Request) ([]listing
 		return nil, err
 	}
 	var others []uint32
-	n.cluster.FSM().View(func(st *store.Reader) {
+	n.cluster.FSM().View(func(st *state.Reader) {
 		for _, m := range st.Cells().List().GetMembers() {
 			if m.GetId() != st.Cells().ID() {
 				others = append(others, m.GetId())

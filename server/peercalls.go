@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The calls between nodes that reach the worker or the director.
@@ -126,7 +126,7 @@ func (c workerCalls) Relay(link ingress.Link, first *wire.ClientFrame, to *wire.
 func (c workerCalls) relayTarget(to *wire.NodeInfo) rpcnet.RelayTarget {
 	given := &wire.Endpoint{Host: to.GetHost(), UserPort: to.GetUserPort()}
 	target := rpcnet.RelayTarget{Node: to.GetId(), Addrs: given.RelayAddrs(), TLS: c.identity.RelayClient()}
-	c.cluster.FSM().View(func(st *store.Reader) {
+	c.cluster.FSM().View(func(st *state.Reader) {
 		if e := st.Cells().AnyWorker(to.GetId()).GetEndpoint(); e.UserAddr() == given.UserAddr() {
 			target.Addrs = e.RelayAddrs()
 			target.Tunnel = func(ctx context.Context) (rpcnet.MuxStream, error) { return c.openTunnel(ctx, e.MgmtAddr()) }

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -56,8 +56,8 @@ func (n *Node) reconnectSpread() (s worker.Spread) {
 }
 
 // countOtherWorkers returns how many other nodes accept sessions.
-func countOtherWorkers(view func(func(*store.Reader)), self string) (others int) {
-	view(func(st *store.Reader) {
+func countOtherWorkers(view func(func(*state.Reader)), self string) (others int) {
+	view(func(st *state.Reader) {
 		for _, r := range st.Workers() {
 			if r.GetId() != self && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
 				others++

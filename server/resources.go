@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func (c *Config) memory() resources.Memory { return resources.Memory(c.MemoryLimit) }
@@ -92,7 +92,7 @@ func (n *Node) storage() admin.Storage {
 		},
 	}
 	_, s.DiskFreeBytes, _ = n.cfg.measureDisk()
-	n.cluster.FSM().View(func(st *store.Reader) {
+	n.cluster.FSM().View(func(st *state.Reader) {
 		s.MemoryNeededBytes = n.cfg.memory().Needed(st.Cluster().GetRedisBudget())
 		s.Erasure.Swept, s.Erasure.SweptIndex = st.Erasure().GetSwept(), st.Erasure().GetSweptIndex()
 	})

@@ -53,7 +53,7 @@ func applyCreateAPIToken(tx *state.Tx, c *wire.CreateAPIToken, res *wire.Result)
 			t.ExpiresUs = state.SaturatingAdd(tx.TimeUS(), c.GetLifeUs())
 		}
 		tx.ChangeAPITokens(nil, []*wire.APIToken{t})
-		tx.Emit(Event{Kind: EventAPITokens})
+		tx.Emit(state.Event{Kind: state.EventAPITokens})
 	}
 }
 
@@ -65,6 +65,6 @@ func applyRevokeAPIToken(tx *state.Tx, c *wire.RevokeAPIToken, res *wire.Result)
 		res.Duplicate = true
 	default:
 		tx.ChangeAPITokens([]*wire.APIToken{old}, nil)
-		tx.Emit(Event{Kind: EventAPITokens})
+		tx.Emit(state.Event{Kind: state.EventAPITokens})
 	}
 }

@@ -60,7 +60,7 @@ func reconcileArchiveClock(tx *state.Tx, report clockReport) {
 
 // HasClockStepLasted reports whether the backup's clock may follow a step of the voters' clocks because the step has
 // lasted, at the given time of entries.
-func HasClockStepLasted(st *Reader, entryTimeUS uint64) bool {
+func HasClockStepLasted(st *state.Reader, entryTimeUS uint64) bool {
 	clock := st.Archive().GetManifest().GetClock()
 	return clock.GetOpen() != nil &&
 		entryTimeUS >= clock.OpenSinceUs+uint64(wire.ClockStepConfirmedAfter.Microseconds()) &&

@@ -40,7 +40,7 @@ func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {
 // checkClient returns OK if the client of an Attach may be attached to the session (P7): its access is still valid, no
 // other client has displaced it, and it has the identity that its deduplication window or the session requires.
 // checkClient does not check the limit on the number of clients.
-func checkClient(r *Reader, s *state.Session, c *wire.Attach) wire.Code {
+func checkClient(r *state.Reader, s *state.Session, c *wire.Attach) wire.Code {
 	client, identity := string(c.GetClient()), c.GetIdentity()
 	access := state.CheckAccess(
 		r,

@@ -44,7 +44,7 @@ func applySetBackupPolicy(tx *state.Tx, c *wire.SetBackupPolicy, res *wire.Resul
 		res.Code = wire.Code_CHANGE_MISMATCH
 	default:
 		replaceBackupPolicy(tx, next)
-		tx.Emit(Event{Kind: EventCluster})
+		tx.Emit(state.Event{Kind: state.EventCluster})
 	}
 }
 

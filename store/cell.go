@@ -159,7 +159,7 @@ func applyCopyRoster(tx *state.Tx, c *wire.CopyRoster, res *wire.Result) {
 	if !res.Duplicate {
 		dropRemovedCells(tx)
 		dropAbandonedArrival(tx)
-		tx.Emit(Event{Kind: EventCells})
+		tx.Emit(state.Event{Kind: state.EventCells})
 	}
 }
 

@@ -82,7 +82,7 @@ func newLedger() ledger {
 }
 
 // audit records the outcome of a command, and checks C1 to C9 and C11.
-func (w *world) audit(c *testCell, cmd *wire.Command, res *wire.Result, events []Event) error {
+func (w *world) audit(c *testCell, cmd *wire.Command, res *wire.Result, events []state.Event) error {
 	var errs []error
 	if e := w.sessions[cmd.Session()]; e != nil && res.Code == wire.Code_OK {
 		if cmd.GetWrite() != nil && !res.Duplicate {
@@ -99,7 +99,7 @@ func (w *world) audit(c *testCell, cmd *wire.Command, res *wire.Result, events [
 		}
 	}
 	for _, e := range events {
-		if e.Kind == EventMessageDropped {
+		if e.Kind == state.EventMessageDropped {
 			errs = append(errs, w.auditFailure(e.Message, 0))
 		}
 	}

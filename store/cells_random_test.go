@@ -438,7 +438,7 @@ func (a *actors) advanceHandoff(c *testCell, h *wire.Handoff) {
 }
 
 // export takes one step of a session's move to the target of h.
-func (a *actors) export(c *testCell, h *wire.Handoff, sum Summary) {
+func (a *actors) export(c *testCell, h *wire.Handoff, sum state.Summary) {
 	target := ownerOfRow(pick(a.world, c.s.Cells().Record(h.Target).GetWorkers()))
 	switch {
 	case a.fault(3):

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // testCell is one cell of a world.
@@ -167,7 +168,7 @@ func (w *world) mustApply(c *testCell, m proto.Message) *wire.Result {
 
 // apply applies a command to a cell and to its replica, and checks the outcome against the ledger.
 func (w *world) apply(c *testCell, cmd *wire.Command) *wire.Result {
-	entry := func(cmds ...*wire.Command) ([]*wire.Result, []Event) {
+	entry := func(cmds ...*wire.Command) ([]*wire.Result, []state.Event) {
 		e := &wire.Entry{TimeUs: c.entryUS, WallUs: int64(w.nowUS), Commands: cmds}
 		results, events := c.s.Apply(c.s.Index()+1, e)
 		replicated, _ := c.replica.Apply(c.s.Index(), e)

@@ -89,7 +89,7 @@ func endSession(tx *state.Tx, s *state.Session, why wire.Code, note string) {
 		returnMessage(tx, cmp.Or(s.Owner.Worker, firstValidWorker(tx)), m, why, "the receiver ended before the delivery")
 	}
 	state.Closed.Put(tx, &wire.Closed{Session: s.ID, Nonce: s.Nonce, UntilUs: closedUntilUS(tx, s.OpenDeadlineUS), Why: why})
-	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker})
+	tx.Emit(state.Event{Kind: state.EventSession, Session: s.ID, Worker: s.Owner.Worker})
 }
 
 // closedUntilUS returns until when the store must remember that a session was closed, or that its Open was refused.

@@ -34,7 +34,7 @@ func applyInitCluster(tx *state.Tx, c *wire.InitCluster, res *wire.Result) {
 	if c.GetCell() != nil {
 		beginAsCell(tx, c.GetCell())
 	}
-	tx.Emit(Event{Kind: EventCluster})
+	tx.Emit(state.Event{Kind: state.EventCluster})
 }
 
 // applyTick does nothing: the entry has already advanced log time.
@@ -52,7 +52,7 @@ func applySetLease(tx *state.Tx, c *wire.SetLease, res *wire.Result) {
 		res.Duplicate = true
 	default:
 		tx.UpdateCluster(func(row *wire.ClusterRow) { row.LeaseUs = us })
-		tx.Emit(Event{Kind: EventCluster})
+		tx.Emit(state.Event{Kind: state.EventCluster})
 	}
 }
 
@@ -79,7 +79,7 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 	case !next.set(tx) && keys == nil:
 		res.Duplicate = true
 	default:
-		tx.Emit(Event{Kind: EventCluster})
+		tx.Emit(state.Event{Kind: state.EventCluster})
 	}
 }
 
@@ -140,6 +140,6 @@ func applyRaiseLevel(tx *state.Tx, c *wire.RaiseLevel, res *wire.Result) {
 		res.Duplicate = true
 	default:
 		tx.UpdateCluster(func(row *wire.ClusterRow) { row.FeatureLevel = c.GetLevel() })
-		tx.Emit(Event{Kind: EventCluster})
+		tx.Emit(state.Event{Kind: state.EventCluster})
 	}
 }

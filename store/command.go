@@ -26,7 +26,7 @@ type properties struct {
 	firstCell func(c *wire.Command) bool
 	// waits reports whether the command must be refused with RETRY for now, because this cell, or another cell that the
 	// command concerns, was restored to an older state and has not finished its recovery (C10).
-	waits func(cells Cells, c *wire.Command) bool
+	waits func(cells state.Cells, c *wire.Command) bool
 	// followers reports whether other nodes act on the command when they apply it, so that the leader must tell them of
 	// its commit at once. All other commands matter only to their proposer, which gets the result from the leader.
 	// forwarded is set if the proposer is a follower.
@@ -45,8 +45,8 @@ const (
 func anyCell(*wire.Command) bool       { return false }
 func firstCellOnly(*wire.Command) bool { return true }
 
-func runsInRecovery(Cells, *wire.Command) bool           { return false }
-func waitsForRecovery(cells Cells, _ *wire.Command) bool { return cells.Recovering() }
+func runsInRecovery(state.Cells, *wire.Command) bool           { return false }
+func waitsForRecovery(cells state.Cells, _ *wire.Command) bool { return cells.Recovering() }
 
 func followersLag(*wire.Command, bool) bool   { return false }
 func followersAwait(*wire.Command, bool) bool { return true }

@@ -33,7 +33,7 @@ func applyBeginErasure(tx *state.Tx, c *wire.BeginErasure, _ *wire.Result) {
 		Begun: tx.Position(), BegunUs: tx.TimeUS(), CutoffUs: state.TimeLeft(tx.EntryTimeUS(), c.GetSpareUs()),
 		Swept: old.GetSwept(), SweptUs: old.GetSweptUs(), SweptIndex: old.GetSweptIndex(),
 	})
-	tx.Emit(Event{Kind: EventErasure})
+	tx.Emit(state.Event{Kind: state.EventErasure})
 }
 
 // applySweepErasure does one bounded step of an erasure's present stage, and goes on to the next stage when that one is

@@ -24,7 +24,7 @@ type harness struct {
 	index  uint64
 	time   uint64
 	wall   int64
-	events []Event
+	events []state.Event
 }
 
 // newHarness has a cluster and three workers, w1 to w3.

@@ -36,7 +36,7 @@ func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
 	}
 	for i, newOwner := range c.GetNewOwners() {
 		if awaitsClients[i] {
-			tx.Emit(Event{Kind: EventInherited, Worker: newOwner.GetWorker()})
+			tx.Emit(state.Event{Kind: state.EventInherited, Worker: newOwner.GetWorker()})
 		}
 	}
 }
@@ -48,7 +48,7 @@ func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
 //
 // The caller must make sure that the replica r has applied all commands that the owner has proposed for the session
 // (F2).
-func ResumeInherited(r *Reader, c *wire.Attach) (res *wire.Result, number uint64) {
+func ResumeInherited(r *state.Reader, c *wire.Attach) (res *wire.Result, number uint64) {
 	s := findSettledSession(r, c)
 	if s == nil {
 		return nil, 0

@@ -187,7 +187,7 @@ func checkRow(t fataler, s *testStore, r *wire.SessionRow) {
 }
 
 // records collects a snapshot.
-func records(t fataler, p *Snapshot) []*wire.SnapshotRecord {
+func records(t fataler, p *state.Snapshot) []*wire.SnapshotRecord {
 	t.Helper()
 	var list []*wire.SnapshotRecord
 	err := p.WriteRecords(func(b []byte) error {

@@ -23,7 +23,7 @@ func updateJob(tx *state.Tx, id uint64, change func(*wire.Job)) *wire.Job {
 	j := tx.Job(id)
 	if j != nil {
 		j = update(tx, state.Jobs, j, change)
-		tx.Emit(Event{Kind: EventJob, Worker: j.Worker})
+		tx.Emit(state.Event{Kind: state.EventJob, Worker: j.Worker})
 	}
 	return j
 }
@@ -55,7 +55,7 @@ func applyStartJob(tx *state.Tx, c *wire.StartJob, res *wire.Result) {
 	}
 	if res.Code == wire.Code_OK {
 		state.Jobs.Put(tx, j)
-		tx.Emit(Event{Kind: EventJob, Worker: j.Worker})
+		tx.Emit(state.Event{Kind: state.EventJob, Worker: j.Worker})
 		res.Job = j
 	}
 }

@@ -39,7 +39,7 @@ func applyRotateKeys(tx *state.Tx, c *wire.RotateKeys, res *wire.Result) {
 			})
 		})
 		res.Epoch = next
-		tx.Emit(Event{Kind: EventKeys})
+		tx.Emit(state.Event{Kind: state.EventKeys})
 	}
 }
 

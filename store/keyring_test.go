@@ -49,7 +49,7 @@ func TestKeysRotate(t *testing.T) {
 	if res := h.ok(rotateCmd(1, "one", 0)); res.Epoch != 1 {
 		t.Fatalf("%v", res)
 	}
-	if len(h.events) != 1 || h.events[0].Kind != EventKeys {
+	if len(h.events) != 1 || h.events[0].Kind != state.EventKeys {
 		t.Fatalf("events %v", h.events)
 	}
 	h.wantRing(" 0 1*")
@@ -108,7 +108,7 @@ func TestKeysAreDropped(t *testing.T) {
 	h.time++
 	h.ok(&wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})
 	h.wantRing(" 1* 2*")
-	if len(h.events) != 1 || h.events[0].Kind != EventKeys {
+	if len(h.events) != 1 || h.events[0].Kind != state.EventKeys {
 		t.Fatalf("events %v", h.events)
 	}
 	h.time += 100 * state.KeyRetentionUS

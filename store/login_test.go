@@ -45,7 +45,7 @@ func checkListing(t fataler, s *testStore, sessions []*wire.SessionRow) {
 		}
 	}
 	for identity, ids := range want {
-		got := slices.DeleteFunc(s.ListSessions(identity, Page{Limit: 1 << 30}), s.Cells().HasExported)
+		got := slices.DeleteFunc(s.ListSessions(identity, state.Page{Limit: 1 << 30}), s.Cells().HasExported)
 		slices.Sort(ids)
 		if !slices.Equal(got, ids) {
 			t.Fatalf("the sessions of %q are listed as %v, want %v", identity, got, ids)
@@ -58,10 +58,10 @@ func openerOf(id string) string { return "opener of " + id }
 // auditListing checks that a cell lists a session that it has, or keeps a parcel of. So some cell lists it throughout a handoff.
 func (w *world) auditListing(c *testCell, id string) error {
 	has := c.s.HasSession(id) || c.s.Cells().HasExported(id)
-	if has != slices.Contains(c.s.ListSessions("", Page{Prefix: id, Limit: 1}), id) {
+	if has != slices.Contains(c.s.ListSessions("", state.Page{Prefix: id, Limit: 1}), id) {
 		return errors.New("the list of its prefix is wrong")
 	}
-	if w.hasOpeners && has != slices.Contains(c.s.ListSessions(openerOf(id), Page{Limit: 1}), id) {
+	if w.hasOpeners && has != slices.Contains(c.s.ListSessions(openerOf(id), state.Page{Limit: 1}), id) {
 		return errors.New("the index of identities is wrong")
 	}
 	if e := w.sessions[id]; e.row.Listing != nil && (e.parcelIn == c || !has) {

@@ -72,7 +72,7 @@ func enqueueMessage(tx *state.Tx, m *wire.Message) {
 	numberMessage(tx, m)
 	state.Messages.Put(tx, m)
 	tx.Rouse(state.InboxOf(m))
-	tx.Emit(Event{Kind: EventMessage, Session: state.InboxOf(m)})
+	tx.Emit(state.Event{Kind: state.EventMessage, Session: state.InboxOf(m)})
 }
 
 // sendMessages enqueues the messages that a Write of the session s sends to other sessions. A message for a session of
@@ -134,7 +134,7 @@ func returnMessage(tx *state.Tx, reporter string, m *wire.Message, failure wire.
 	case first && sender == nil && tx.MissingSessionCode(m.From) == wire.Code_OTHER_CELL:
 		enqueueOutgoing(tx, m)
 	default:
-		tx.Emit(Event{Kind: EventMessageDropped, Worker: reporter, Message: m})
+		tx.Emit(state.Event{Kind: state.EventMessageDropped, Worker: reporter, Message: m})
 	}
 }
 

@@ -82,7 +82,7 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	if !s.Sponsor.IsZero() {
 		tx.ChargeGuest(s, s.Sponsor, s.Bytes(), 0, false)
 	}
-	tx.Emit(Event{Kind: EventSession, Session: s.ID})
+	tx.Emit(state.Event{Kind: state.EventSession, Session: s.ID})
 	return wire.Code_OK
 }
 

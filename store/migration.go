@@ -30,9 +30,9 @@ func abortMigration(tx *state.Tx, m *wire.Migration, why string) *wire.Migration
 	m = update(tx, state.Migrations, m, func(m *wire.Migration) { m.Phase, m.Why, m.EndedUs = wire.Phase_PHASE_ABORTED, why, tx.TimeUS() })
 	if s := tx.Edit(m.Session); s != nil && s.Migration == m.Id {
 		s.Migration = 0
-		tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker, Migration: m.Id})
+		tx.Emit(state.Event{Kind: state.EventSession, Session: s.ID, Worker: s.Owner.Worker, Migration: m.Id})
 	}
-	tx.Emit(Event{Kind: EventMigration, Session: m.Session, Worker: m.Source.Worker, Migration: m.Id})
+	tx.Emit(state.Event{Kind: state.EventMigration, Session: m.Session, Worker: m.Source.Worker, Migration: m.Id})
 	updateJob(tx, m.Job, func(j *wire.Job) { j.Aborted++ })
 	tx.PruneMigrations()
 	return m
@@ -56,8 +56,8 @@ func applyBeginMigration(tx *state.Tx, c *wire.BeginMigration, res *wire.Result)
 	}
 	s.Migration = tx.Position()
 	res.Migration = addMigration(tx, c)
-	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker, Migration: s.Migration})
-	tx.Emit(Event{Kind: EventMigration, Session: s.ID, Worker: s.Owner.Worker, Migration: s.Migration})
+	tx.Emit(state.Event{Kind: state.EventSession, Session: s.ID, Worker: s.Owner.Worker, Migration: s.Migration})
+	tx.Emit(state.Event{Kind: state.EventMigration, Session: s.ID, Worker: s.Owner.Worker, Migration: s.Migration})
 }
 
 // addMigration stores the record of a migration that begins with the current command.
@@ -220,7 +220,7 @@ func pivotToTarget(tx *state.Tx, m *wire.Migration, s *state.Session, c *wire.Co
 		m.Phase, m.TargetEpoch, m.Digest = wire.Phase_PHASE_PIVOTED, res.Epoch, c.GetDigest()
 	})
 	updateJob(tx, m.Job, func(j *wire.Job) { j.Moved++ })
-	tx.Emit(Event{Kind: EventMigration, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
+	tx.Emit(state.Event{Kind: state.EventMigration, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
 }
 
 // giveToTarget makes a move's target the owner of s in a new epoch, and adds the given change to the session's history
@@ -285,9 +285,9 @@ func applyEndMigration(tx *state.Tx, c *wire.EndMigration, res *wire.Result) {
 		countPauses(tx, m.Job, c.GetPauseUs(), m.SessionCount())
 		if !m.IsBatch() {
 			tx.RecordPause(res.Migration)
-			tx.Emit(Event{Kind: EventSession, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
+			tx.Emit(state.Event{Kind: state.EventSession, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
 		}
-		tx.Emit(Event{Kind: EventMigration, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
+		tx.Emit(state.Event{Kind: state.EventMigration, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
 		tx.PruneMigrations()
 	}
 }

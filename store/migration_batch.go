@@ -15,7 +15,7 @@ func beginBatch(tx *state.Tx, c *wire.BeginMigration, res *wire.Result) {
 		return
 	}
 	res.Migration = addMigration(tx, c)
-	tx.Emit(Event{Kind: EventMigration, Worker: c.GetSource().GetWorker(), Migration: res.Migration.Id})
+	tx.Emit(state.Event{Kind: state.EventMigration, Worker: c.GetSource().GetWorker(), Migration: res.Migration.Id})
 }
 
 // checkBeginBatch returns OK if a BeginMigration for a batch of sessions may take effect. It checks source, target,
@@ -87,7 +87,7 @@ func pivotBatch(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *wire.
 		m.Phase, m.Digest, m.Sessions = wire.Phase_PHASE_PIVOTED, c.GetDigest(), moved
 	})
 	updateJob(tx, m.Job, func(j *wire.Job) { j.Moved += uint64(moved) })
-	tx.Emit(Event{Kind: EventMigration, Worker: m.Target.Worker, Migration: m.Id})
+	tx.Emit(state.Event{Kind: state.EventMigration, Worker: m.Target.Worker, Migration: m.Id})
 }
 
 // checkBatchedPivot returns OK if the pivot c of the batch m may move the session that p names. It applies the checks

@@ -301,15 +301,15 @@ func TestEndWithoutSession(t *testing.T) {
 func TestMigrationEvents(t *testing.T) {
 	h := newHarness(t).attached()
 	m := h.begin("s", "w2")
-	want := []Event{
-		{Kind: EventSession, Session: "s", Worker: "w1", Migration: m.Id},
-		{Kind: EventMigration, Session: "s", Worker: "w1", Migration: m.Id},
+	want := []state.Event{
+		{Kind: state.EventSession, Session: "s", Worker: "w1", Migration: m.Id},
+		{Kind: state.EventMigration, Session: "s", Worker: "w1", Migration: m.Id},
 	}
 	if fmt.Sprint(h.events) != fmt.Sprint(want) {
 		t.Fatalf("events %v", h.events)
 	}
 	h.ok(h.pivotCmd(m))
-	want = []Event{{Kind: EventSession, Session: "s", Worker: "w2"}, {Kind: EventMigration, Session: "s", Worker: "w2", Migration: m.Id}}
+	want = []state.Event{{Kind: state.EventSession, Session: "s", Worker: "w2"}, {Kind: state.EventMigration, Session: "s", Worker: "w2", Migration: m.Id}}
 	if fmt.Sprint(h.events) != fmt.Sprint(want) {
 		t.Fatalf("events %v", h.events)
 	}

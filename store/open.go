@@ -14,12 +14,9 @@ func init() {
 	declare((*wire.Command).GetOpen, applyOpen, properties{4, afterInit, anyCell, waitsForRecovery, openerAwaits})
 }
 
-// OpenedByNode is the value of OpenSession.By if a node opens the session for its application or for a back end.
-const OpenedByNode = "node"
-
 // openerAwaits reports whether a follower waits until its replica has the session that the command c opens.
 func openerAwaits(c *wire.Command, forwarded bool) bool {
-	return forwarded && c.GetOpen().GetBy() == OpenedByNode
+	return forwarded && c.GetOpen().GetBy() == wire.OpenedByNode
 }
 
 func applyOpen(tx *state.Tx, c *wire.OpenSession, res *wire.Result) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // TestPagesGoOn lists all sessions page by page, while some are opened and closed.
@@ -15,9 +16,9 @@ func TestPagesGoOn(t *testing.T) {
 		h.open(id, "w1")
 	}
 	h.open("b0", "w2")
-	lists := map[string]func(Page) []Summary{
+	lists := map[string]func(state.Page) []state.Summary{
 		"a b0 b1 b2 b3 b4 c": h.s.Sessions,
-		"a b1 b2 b3 b4 c":    func(p Page) []Summary { return h.s.SessionsOf("w1", p) },
+		"a b1 b2 b3 b4 c":    func(p state.Page) []state.Summary { return h.s.SessionsOf("w1", p) },
 		"":                   h.s.OwnerlessSessions,
 	}
 	for all, list := range lists {
@@ -28,7 +29,7 @@ func TestPagesGoOn(t *testing.T) {
 					want = append(want, id)
 				}
 			}
-			for p := (Page{Prefix: prefix, Limit: 2}); ; p.After = got[len(got)-1] {
+			for p := (state.Page{Prefix: prefix, Limit: 2}); ; p.After = got[len(got)-1] {
 				page := ids(list(p))
 				if len(page) == 0 {
 					break
@@ -41,7 +42,7 @@ func TestPagesGoOn(t *testing.T) {
 		}
 	}
 	h.ok(h.closeCmd("b2"))
-	if got := ids(h.s.Sessions(Page{Prefix: "b", After: "b2", Limit: 9})); strings.Join(got, " ") != "b3 b4" {
+	if got := ids(h.s.Sessions(state.Page{Prefix: "b", After: "b2", Limit: 9})); strings.Join(got, " ") != "b3 b4" {
 		t.Errorf("after a session that was closed: %v", got)
 	}
 }

@@ -18,7 +18,7 @@ func init() {
 
 // waitsForSender reports whether a DeliverMessages must be refused for now, because this cell or the sending cell is
 // recovering.
-func waitsForSender(cells Cells, c *wire.Command) bool {
+func waitsForSender(cells state.Cells, c *wire.Command) bool {
 	return cells.Recovering() || cells.IsFenced(c.GetDeliverMessages().GetSource())
 }
 
@@ -42,7 +42,7 @@ func sendsToBackloggedCell(tx *state.Tx, sends []*wire.Message) bool {
 func enqueueOutgoing(tx *state.Tx, m *wire.Message) {
 	numberMessage(tx, m)
 	state.Outgoing.Put(tx, m)
-	tx.Emit(Event{Kind: EventOutgoingMessage})
+	tx.Emit(state.Event{Kind: state.EventOutgoingMessage})
 }
 
 // applyDispatchMessages chooses the next batch of outgoing messages for a cell, and binds the messages to that cell

@@ -72,7 +72,7 @@ func removeMessagesAndRevocations(tx *state.Tx, s *state.Session) {
 	for _, v := range tx.SessionRevocations(s.ID) {
 		tx.LiftRevocation(s.ID, v.Identity)
 	}
-	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker})
+	tx.Emit(state.Event{Kind: state.EventSession, Session: s.ID, Worker: s.Owner.Worker})
 }
 
 // applyImportSessions adds sessions that another cell has exported to this cell. The rows of a session may arrive in
@@ -183,7 +183,7 @@ func addParcelContent(tx *state.Tx, s *state.Session, p *wire.Parcel, c *wire.Im
 		giveToTarget(tx, s, to, &wire.OwnerChange{Reason: state.ReasonOtherCell, Migration: tx.Position()}, c.GetWarm())
 	} else {
 		s.Owner.Incarnation = 0 // the former owner may be a valid worker of this cell
-		tx.Emit(Event{Kind: EventSession, Session: s.ID})
+		tx.Emit(state.Event{Kind: state.EventSession, Session: s.ID})
 	}
 	tx.AddSession(s)
 	shift := tx.ShiftFrom(p.GetTimeUs(), p.GetEntryTimeUs())

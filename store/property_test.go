@@ -39,7 +39,7 @@ type generator struct {
 	time    uint64
 	nonces  int
 
-	snap    *Snapshot
+	snap    *state.Snapshot
 	snapped []*wire.SnapshotRecord
 }
 

@@ -243,7 +243,7 @@ func addRestoredSession(tx *state.Tx, s *state.Session, c *wire.EndRestore) {
 		tx.AssignOwner(s, owner, &wire.OwnerChange{Reason: state.ReasonRestored, By: truncateNote(c.GetBy())})
 	} else {
 		s.Epoch = tx.AllocateEpoch()
-		tx.Emit(Event{Kind: EventSession, Session: s.ID})
+		tx.Emit(state.Event{Kind: state.EventSession, Session: s.ID})
 	}
 	s.FirstEpoch, s.Recovery, s.Change = s.Epoch, currentRecovery(tx), tx.Position()
 	tx.AddSession(s)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // testRestore builds the commands of one restore of the session "s".
@@ -75,7 +76,7 @@ func TestRestoredSessionAppearsAtOnce(t *testing.T) {
 		h.s.Restores() != 0 {
 		t.Errorf("restored %v", row)
 	}
-	if !slices.Equal(h.s.ListSessions("ada", Page{Limit: 2}), []string{"s"}) || len(h.s.SessionsToWake(h.time+second, 2)) != 1 {
+	if !slices.Equal(h.s.ListSessions("ada", state.Page{Limit: 2}), []string{"s"}) || len(h.s.SessionsToWake(h.time+second, 2)) != 1 {
 		t.Error("the session is not listed, or its alarm does not wake it")
 	}
 }

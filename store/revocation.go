@@ -26,7 +26,7 @@ func namesNoSession(c *wire.Command) bool { return c.Session() == "" }
 // waitsIfOfSession reports whether a Revoke must be refused for now, because it names a session and this cell is
 // recovering. A Revoke of an identity in all sessions is accepted, because the first cell uses that command during its
 // recovery to get back the revocations that it has lost.
-func waitsIfOfSession(cells Cells, c *wire.Command) bool {
+func waitsIfOfSession(cells state.Cells, c *wire.Command) bool {
 	return cells.Recovering() && !namesNoSession(c)
 }
 
@@ -88,7 +88,7 @@ func applyReplaceSecret(tx *state.Tx, c *wire.ReplaceSecret, res *wire.Result) {
 	default:
 		s.SecretHash, s.SecretVersion = c.GetSecretHash(), s.SecretVersion+1
 		tx.LiftRevocation(s.ID, "")
-		tx.Emit(Event{Kind: EventAccess, Session: s.ID})
+		tx.Emit(state.Event{Kind: state.EventAccess, Session: s.ID})
 	}
 }
 

@@ -46,7 +46,7 @@ func findOwnedSession(tx *state.Tx, c ownersCommand, res *wire.Result) *state.Se
 }
 
 // checkOwner returns OK if a command comes from the session's valid owner, in its present epoch.
-func checkOwner(r *Reader, s *state.Session, c ownersCommand) wire.Code {
+func checkOwner(r *state.Reader, s *state.Session, c ownersCommand) wire.Code {
 	switch {
 	case s.IsAsleep(): // its epoch has ended
 		return wire.Code_STALE_EPOCH
@@ -86,7 +86,7 @@ func applyClaim(tx *state.Tx, c *wire.Claim, res *wire.Result) {
 
 // TryClaim returns the result that the Claim c would have in the log, or nil if the owner must propose c. The caller must
 // make sure that the replica r has applied all commands that the owner has proposed for the session (F2).
-func TryClaim(r *Reader, c *wire.Claim) *wire.Result {
+func TryClaim(r *state.Reader, c *wire.Claim) *wire.Result {
 	if s := findSettledSession(r, c); s != nil {
 		return unloggedResult(r, s)
 	}
@@ -95,7 +95,7 @@ func TryClaim(r *Reader, c *wire.Claim) *wire.Result {
 
 // findSettledSession returns the session that a command of its valid owner names. It returns nil otherwise, and also
 // during a move, whose target may end the epoch at any moment.
-func findSettledSession(r *Reader, c ownersCommand) *state.Session {
+func findSettledSession(r *state.Reader, c ownersCommand) *state.Session {
 	s := r.Header(c.GetSession())
 	if s == nil || checkOwner(r, s, c) != wire.Code_OK || s.Migration != 0 || r.IsSourceOfBatch(s.Owner) {
 		return nil
@@ -104,7 +104,7 @@ func findSettledSession(r *Reader, c ownersCommand) *state.Session {
 }
 
 // unloggedResult returns the result of a command that only describes the session s, at the position of the replica r.
-func unloggedResult(r *Reader, s *state.Session) *wire.Result {
+func unloggedResult(r *state.Reader, s *state.Session) *wire.Result {
 	return &wire.Result{Position: r.Position(), Before: s.Change, After: s.Change, Epoch: s.Epoch, Row: r.Describe(s)}
 }
 

@@ -145,7 +145,7 @@ func TestOpen(t *testing.T) {
 	if len(row.History) != 1 || row.History[0].Epoch != row.Epoch || row.History[0].WallUs != 99 || row.History[0].By != "client" {
 		t.Errorf("history %v", row.History)
 	}
-	if h.events[0] != (Event{Kind: EventSession, Session: "s", Worker: "w1"}) {
+	if h.events[0] != (state.Event{Kind: state.EventSession, Session: "s", Worker: "w1"}) {
 		t.Errorf("events %v", h.events)
 	}
 	if res := h.duplicate(h.openCmd("s", "w2")); res.Row.Owner.Worker != "w1" || res.Epoch != row.Epoch {

@@ -42,7 +42,7 @@ func adoptSettings(tx *state.Tx, r *wire.CellRecord) {
 func adoptTrust(tx *state.Tx, t *wire.Trust) {
 	if t != nil && !proto.Equal(t, tx.Trust()) {
 		tx.SetTrust(t)
-		tx.EmitCopied(Event{Kind: EventKeys})
+		tx.EmitCopied(state.Event{Kind: state.EventKeys})
 	}
 }
 
@@ -60,7 +60,7 @@ func adoptKeys(tx *state.Tx, keys []*wire.KeyGeneration, localTime func(uint64) 
 			row.Keys = append(row.Keys, g)
 		}
 	})
-	tx.EmitCopied(Event{Kind: EventKeys})
+	tx.EmitCopied(state.Event{Kind: state.EventKeys})
 }
 
 func adoptAPITokens(tx *state.Tx, list []*wire.APIToken, localTime func(uint64) uint64) {
@@ -73,7 +73,7 @@ func adoptAPITokens(tx *state.Tx, list []*wire.APIToken, localTime func(uint64) 
 	}
 	if !slices.EqualFunc(valid, tx.APITokens(), func(a, b *wire.APIToken) bool { return proto.Equal(a, b) }) {
 		tx.ChangeAPITokens(tx.APITokens(), valid)
-		tx.EmitCopied(Event{Kind: EventAPITokens})
+		tx.EmitCopied(state.Event{Kind: state.EventAPITokens})
 	}
 }
 
@@ -92,6 +92,6 @@ func adoptLimits(tx *state.Tx, p *wire.Settings) {
 		p.GetIdentityQuota(), p.GetAddressQuota(), p.GetTuning(), p.GetAccess(),
 	}
 	if next.set(tx) {
-		tx.EmitCopied(Event{Kind: EventCluster})
+		tx.EmitCopied(state.Event{Kind: state.EventCluster})
 	}
 }

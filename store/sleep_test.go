@@ -22,7 +22,7 @@ func checkSleeper(t fataler, s *testStore, r *wire.SessionRow) {
 		return
 	}
 	hasWork := len(s.Inbox(r.Id, 0, 1)) > 0 || sum.DueUS != 0 && sum.DueUS <= s.TimeUS()+state.WakeAheadUS
-	found := slices.ContainsFunc(s.SessionsToWake(s.TimeUS(), math.MaxInt), func(due Summary) bool { return due.ID == r.Id })
+	found := slices.ContainsFunc(s.SessionsToWake(s.TimeUS(), math.MaxInt), func(due state.Summary) bool { return due.ID == r.Id })
 	if sum.Valid || len(r.Attachments)+len(r.Members) > 0 || r.Migration != 0 ||
 		found != (hasWork && r.StateVersion <= s.NewestReadableVersion()) {
 		t.Fatalf("session %s sleeps: has work %v, is to be woken %v: %v", r.Id, hasWork, found, r)
@@ -67,8 +67,8 @@ func TestSleepingSessionIsNotLost(t *testing.T) {
 	h.ok(sleep)
 	h.refuse(wire.Code_STALE_EPOCH, claim)
 	h.tick(second)
-	if c := h.s.Counts(); c.Asleep != 1 || c.Ownerless != 0 || len(h.s.OwnerlessSessions(Page{Limit: 1})) > 0 ||
-		len(h.s.Sessions(Page{Limit: 1})) != 1 ||
+	if c := h.s.Counts(); c.Asleep != 1 || c.Ownerless != 0 || len(h.s.OwnerlessSessions(state.Page{Limit: 1})) > 0 ||
+		len(h.s.Sessions(state.Page{Limit: 1})) != 1 ||
 		h.s.OwnsAnySession("w1") {
 		t.Fatalf("%+v", c)
 	}

@@ -20,19 +20,19 @@ func init() {
 
 // waitsForSource reports whether an ExpectSlots must be refused for now, because this cell or the handoff's source cell
 // is recovering.
-func waitsForSource(cells Cells, c *wire.Command) bool {
+func waitsForSource(cells state.Cells, c *wire.Command) bool {
 	return cells.Recovering() || cells.IsFenced(c.GetExpectSlots().GetHandoff().GetSource())
 }
 
 // waitsForTarget reports whether an OfferSlots must be refused for now, because this cell or the handoff's target cell
 // is recovering.
-func waitsForTarget(cells Cells, c *wire.Command) bool {
+func waitsForTarget(cells state.Cells, c *wire.Command) bool {
 	return cells.Recovering() || cells.IsFenced(c.GetOfferSlots().GetHandoff().GetTarget())
 }
 
 // targetMayLackSessions reports whether a ForgetSlots must be refused for now, because the handoff's target cell is
 // recovering. That cell may have lost the sessions, so this cell must keep its copies.
-func targetMayLackSessions(cells Cells, c *wire.Command) bool {
+func targetMayLackSessions(cells state.Cells, c *wire.Command) bool {
 	return cells.IsFenced(c.GetForgetSlots().GetHandoff().GetTarget())
 }
 
@@ -110,7 +110,7 @@ func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
 
 // isAbandoned reports whether this cell's copy of the source cell's record shows that the handoff h will never begin
 // there: the source was removed, has retired, or has gone on to another handoff.
-func isAbandoned(cells Cells, h *wire.Handoff) bool {
+func isAbandoned(cells state.Cells, h *wire.Handoff) bool {
 	source := cells.Copy(h.GetSource())
 	return cells.List().HasRemoved(h.GetSource()) || source.GetRetired() ||
 		source.GetGeneration() >= h.GetGeneration() && !isSameHandoff(source.GetOutgoing(), h)

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // S13: an upgraded session goes to no older worker, whether by a migration that began earlier, a new
@@ -36,7 +37,7 @@ func TestUpgradedSessionGoesToNoOlderWorker(t *testing.T) {
 	}}})
 	h.ok(fenceCmd(h.owner("w1")))
 	h.refuse(wire.Code_STATE_TOO_NEW, h.assignCmd("s", "w2"))
-	if list := h.s.OwnerlessSessions(Page{Limit: 9}); len(list) != 1 || list[0].ID != "old" || h.s.UnreadableSessions() != 1 {
+	if list := h.s.OwnerlessSessions(state.Page{Limit: 9}); len(list) != 1 || list[0].ID != "old" || h.s.UnreadableSessions() != 1 {
 		t.Errorf("to be assigned: %v; %d are unreadable", list, h.s.UnreadableSessions())
 	}
 }

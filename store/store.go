@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/keyspace"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/store/table"
 )
@@ -17,7 +18,7 @@ type Store struct {
 	// BeforeRestore, if set, is called for each EndRestore that succeeds, while the state still has the session that the
 	// command replaces. It must only read. A replay of a backup uses it to get that session with all its writes, also
 	// those in the same entry.
-	BeforeRestore func(*Reader, *wire.EndRestore)
+	BeforeRestore func(*state.Reader, *wire.EndRestore)
 
 	machine *state.Machine
 }
@@ -57,7 +58,7 @@ func (s *Store) Load(next func() (*wire.SnapshotRecord, error)) error { return s
 
 // Snapshot returns the present state, which the caller can write out while later entries are applied. It takes constant
 // time (S11). The caller must close the snapshot.
-func (s *Store) Snapshot() *Snapshot { return s.machine.Snapshot() }
+func (s *Store) Snapshot() *state.Snapshot { return s.machine.Snapshot() }
 
 // Apply applies the entry e, which has the given log index. It returns one result for each command, in order, and the
 // events that tell other parts of the node what has changed. A refused command has a result like any other, and changes
@@ -66,7 +67,7 @@ func (s *Store) Snapshot() *Snapshot { return s.machine.Snapshot() }
 // Apply panics if index is not above the last applied index, if the entry holds more than wire.EntryCommandsMax
 // commands, or if CanApply is false for a command. The caller must check these conditions first, and stop the node
 // (S5).
-func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
+func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []state.Event) {
 	tx := s.beginEntry(index, e)
 	tx.NeedsResults = true
 	results := make([]*wire.Result, len(e.GetCommands()))
@@ -80,7 +81,7 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 
 // ApplyWithoutResults makes the same changes and returns the same events as Apply, but saves the work of building
 // results. Use it for an entry whose results nobody reads, as on a follower.
-func (s *Store) ApplyWithoutResults(index uint64, e *wire.Entry) []Event {
+func (s *Store) ApplyWithoutResults(index uint64, e *wire.Entry) []state.Event {
 	tx := s.beginEntry(index, e)
 	tx.NeedsResults = false
 	unread := new(wire.Result)
@@ -106,14 +107,14 @@ func (s *Store) beginEntry(index uint64, e *wire.Entry) *state.Tx {
 // should not do that.
 //
 // SetVoters panics if index is not above the last applied index.
-func (s *Store) SetVoters(index uint64, voters []string) []Event {
+func (s *Store) SetVoters(index uint64, voters []string) []state.Event {
 	if index <= s.Index() {
 		panic("store: a configuration at or below the last entry")
 	}
 	tx := s.machine.Begin(index, 0)
 	if voters = slices.Sorted(slices.Values(voters)); !slices.Equal(voters, tx.Cluster().GetVoters()) {
 		tx.UpdateCluster(func(c *wire.ClusterRow) { c.VoterConfig, c.Voters = index, voters })
-		tx.Emit(Event{Kind: EventVoters})
+		tx.Emit(state.Event{Kind: state.EventVoters})
 	}
 	return s.machine.Commit()
 }
@@ -124,4 +125,4 @@ func (s *Store) PushedSessions() []string { return s.machine.PushedSessions() }
 
 // TakeKeyEvents returns the events about Redis keys, such as expiries, deletions and published messages, that the
 // entries since the last call have caused.
-func (s *Store) TakeKeyEvents() []KeyEvent { return s.machine.TakeKeyEvents() }
+func (s *Store) TakeKeyEvents() []keyspace.Event { return s.machine.TakeKeyEvents() }

@@ -80,9 +80,9 @@ func load(t fataler, list []*wire.SnapshotRecord) *testStore {
 // version is equal for two states of a store if only position and time have changed in between.
 func (s *testStore) version() [2]uint64 { return [2]uint64{s.engine.changes, s.Epochs()} }
 
-func (s *testStore) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
+func (s *testStore) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []state.Event) {
 	results, events := s.Store.Apply(index, e)
-	others, otherEvents := results, []Event(nil)
+	others, otherEvents := results, []state.Event(nil)
 	if index%4 == 0 {
 		otherEvents = s.second.ApplyWithoutResults(index, e)
 	} else {
@@ -95,7 +95,7 @@ func (s *testStore) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event)
 	return results, events
 }
 
-func (s *testStore) SetVoters(index uint64, voters []string) []Event {
+func (s *testStore) SetVoters(index uint64, voters []string) []state.Event {
 	defer s.compareEngines()
 	s.second.SetVoters(index, voters)
 	return s.Store.SetVoters(index, voters)

@@ -51,7 +51,7 @@ func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 			tx.AdvanceTime(jumpUS)
 			reduceOpenClockLead(tx, jumpUS)
 			res.TimeUs = tx.TimeUS()
-			tx.Emit(Event{Kind: EventTimeJumped})
+			tx.Emit(state.Event{Kind: state.EventTimeJumped})
 		}
 		reconcileArchiveClock(tx, report)
 	}

@@ -28,7 +28,7 @@ func applySetTrust(tx *state.Tx, c *wire.SetTrust, res *wire.Result) {
 		if lockOut != nil {
 			applyLockOut(tx, lockOut)
 		}
-		tx.Emit(Event{Kind: EventKeys})
+		tx.Emit(state.Event{Kind: state.EventKeys})
 	}
 }
 
@@ -51,7 +51,7 @@ func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 		return slices.ContainsFunc(c.GetKeptTokens(), func(hash []byte) bool { return bytes.Equal(hash, t.GetHash()) })
 	})
 	tx.ChangeAPITokens(revoked, nil)
-	tx.Emit(Event{Kind: EventAPITokens})
+	tx.Emit(state.Event{Kind: state.EventAPITokens})
 	revokeBackupParts(tx, c.GetKeptBackupParts())
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // L4: a fence whose withdrawals were counted in an earlier voter configuration is
@@ -23,7 +24,7 @@ func TestFenceNamesTheVotersInForce(t *testing.T) {
 	h.ok(fence("w1", first))
 	h.voters("w1", "w2", "w4")
 	second, _ := h.s.Voters()
-	if second <= first || len(h.events) != 1 || h.events[0].Kind != EventVoters {
+	if second <= first || len(h.events) != 1 || h.events[0].Kind != state.EventVoters {
 		t.Fatalf("configuration %d after %d, events %v", second, first, h.events)
 	}
 	if res := h.refuse(wire.Code_LEASE_OTHER_CONFIG, fence("w2", first)); res.Current != second {

@@ -28,7 +28,7 @@ func init() {
 // updateWorker passes a copy of the worker's row w to the callback change, stores the copy, and emits an EventWorker.
 func updateWorker(tx *state.Tx, w *wire.WorkerRow, change func(*wire.WorkerRow)) {
 	update(tx, state.Workers, w, change)
-	tx.Emit(Event{Kind: EventWorker, Worker: w.GetId()})
+	tx.Emit(state.Event{Kind: state.EventWorker, Worker: w.GetId()})
 }
 
 // provesEndOf reports whether the registration of a new process proves that the worker's former process has ended. p
@@ -85,7 +85,7 @@ func applyRegisterWorker(tx *state.Tx, c *wire.RegisterWorker, res *wire.Result)
 	}
 	w.Incarnation = tx.AllocateEpoch()
 	state.Workers.Put(tx, w)
-	tx.Emit(Event{Kind: EventWorker, Worker: w.Id})
+	tx.Emit(state.Event{Kind: state.EventWorker, Worker: w.Id})
 	res.Epoch = w.Incarnation
 }
 
@@ -147,7 +147,7 @@ func applyRemoveWorker(tx *state.Tx, c *wire.RemoveWorker, res *wire.Result) {
 	default:
 		endDrainOf(tx, old, "the worker left")
 		state.Workers.Delete(tx, old)
-		tx.Emit(Event{Kind: EventWorker, Worker: old.Id})
+		tx.Emit(state.Event{Kind: state.EventWorker, Worker: old.Id})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func TestRegister(t *testing.T) {
@@ -98,24 +99,24 @@ func TestOwnerlessAndSessionsOf(t *testing.T) {
 		h.open(id, "w1")
 	}
 	h.open("e", "w2")
-	if got := h.s.OwnerlessSessions(Page{Limit: 10}); len(got) != 0 {
+	if got := h.s.OwnerlessSessions(state.Page{Limit: 10}); len(got) != 0 {
 		t.Fatalf("ownerless %v", ids(got))
 	}
 	h.ok(fenceCmd(h.owner("w2")))
 	h.register("w1", "restart", h.owner("w1").Incarnation)
 	h.ok(h.assignCmd("b", "w1"))
 	for _, tc := range []struct {
-		got  []Summary
+		got  []state.Summary
 		want string
 	}{
-		{h.s.OwnerlessSessions(Page{Limit: 10}), "a c d e"},
-		{h.s.OwnerlessSessions(Page{After: "a", Limit: 2}), "c d"},
-		{h.s.OwnerlessSessions(Page{Limit: 0}), ""},
-		{h.s.SessionsOf("w1", Page{Limit: 10}), "a b c d"},
-		{h.s.SessionsOf("w1", Page{After: "a", Limit: 2}), "b c"},
-		{h.s.SessionsOf("w2", Page{Limit: 10}), "e"},
-		{h.s.Sessions(Page{After: "b", Limit: 2}), "c d"},
-		{h.s.Sessions(Page{Limit: 2}), "a b"},
+		{h.s.OwnerlessSessions(state.Page{Limit: 10}), "a c d e"},
+		{h.s.OwnerlessSessions(state.Page{After: "a", Limit: 2}), "c d"},
+		{h.s.OwnerlessSessions(state.Page{Limit: 0}), ""},
+		{h.s.SessionsOf("w1", state.Page{Limit: 10}), "a b c d"},
+		{h.s.SessionsOf("w1", state.Page{After: "a", Limit: 2}), "b c"},
+		{h.s.SessionsOf("w2", state.Page{Limit: 10}), "e"},
+		{h.s.Sessions(state.Page{After: "b", Limit: 2}), "c d"},
+		{h.s.Sessions(state.Page{Limit: 2}), "a b"},
 	} {
 		if got := strings.Join(ids(tc.got), " "); got != tc.want {
 			t.Errorf("got %q, want %q", got, tc.want)
@@ -123,7 +124,7 @@ func TestOwnerlessAndSessionsOf(t *testing.T) {
 	}
 	h.ok(h.attachCmd("b", "c", 1))
 	h.register("w1", "again", h.owner("w1").Incarnation)
-	if got := strings.Join(ids(h.s.OwnerlessSessionsInUse(Page{Limit: 10})), " "); got != "b" {
+	if got := strings.Join(ids(h.s.OwnerlessSessionsInUse(state.Page{Limit: 10})), " "); got != "b" {
 		t.Errorf("of those without an owner %q had a client, want b", got)
 	}
 	c := h.s.Counts()
@@ -132,7 +133,7 @@ func TestOwnerlessAndSessionsOf(t *testing.T) {
 	}
 }
 
-func ids(list []Summary) []string {
+func ids(list []state.Summary) []string {
 	var out []string
 	for _, s := range list {
 		out = append(out, s.ID)

@@ -281,7 +281,7 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 		tx.ChangeCollection(s, change)
 	}
 	if c.GetClose() || slices.ContainsFunc(p.timers, func(e timerEdit) bool { return e.cutsOffAttempt(c) }) {
-		tx.Emit(Event{Kind: EventAttemptCutOff, Session: s.ID})
+		tx.Emit(state.Event{Kind: state.EventAttemptCutOff, Session: s.ID})
 	}
 	if len(c.GetTimers()) > 0 {
 		res.TimeUs = tx.TimeUS() // the owner computes from it when the timers are due

@@ -2,7 +2,7 @@ package diskspace
 
 import (
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -52,7 +52,7 @@ func (g *garbageGauge) recordCompaction(data, files uint64) { g.peak, g.settled 
 // DataBytes returns the size of the live data in the replica f: sessions with their items, Redis keys, and the history
 // of pushes. It does not count deleted data that is still in the database's files.
 func DataBytes(f *fsm.FSM) (n uint64) {
-	f.View(func(st *store.Reader) {
+	f.View(func(st *state.Reader) {
 		n, _ = st.DiskBudget()
 		n += st.PushHistoryBytes()
 	})

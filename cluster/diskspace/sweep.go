@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -42,13 +42,13 @@ type Proposer interface {
 // replicated state. [Reclaimer] explains the whole mechanism.
 type Sweeper struct {
 	log    Proposer
-	view   func(func(*store.Reader))
+	view   func(func(*state.Reader))
 	clock  env.Clock
 	logger *slog.Logger
 }
 
 // NewSweeper returns a Sweeper. The function view gives it access to this node's replica.
-func NewSweeper(log Proposer, view func(func(*store.Reader)), clock env.Clock, logger *slog.Logger) *Sweeper {
+func NewSweeper(log Proposer, view func(func(*state.Reader)), clock env.Clock, logger *slog.Logger) *Sweeper {
 	return &Sweeper{log, view, clock, logger}
 }
 
@@ -67,7 +67,7 @@ func (d *Sweeper) advance(ctx context.Context) error {
 	var e *wire.Erasure
 	var deadline time.Duration
 	var level uint32
-	d.view(func(st *store.Reader) { e, deadline, level = st.Erasure(), st.EraseWithin(), st.FeatureLevel() })
+	d.view(func(st *state.Reader) { e, deadline, level = st.Erasure(), st.EraseWithin(), st.FeatureLevel() })
 	switch {
 	case level == 0: // the cluster is not initialised yet
 		return nil
@@ -102,7 +102,7 @@ func (d *Sweeper) sweep(ctx context.Context, begun uint64) error {
 // isErasureOverdue reports whether a node may hold deleted data for longer than the limit erase-within allows. That is
 // so if an erasure began more than half the limit ago, and either its sweep or this node's part is unfinished. The
 // argument erased is the log index up to which deleted data has left the node's files.
-func isErasureOverdue(st *store.Reader, erased uint64) bool {
+func isErasureOverdue(st *state.Reader, erased uint64) bool {
 	e := st.Erasure()
 	isLate := func(begunUS uint64) bool {
 		return st.TimeUS() > begunUS+uint64(st.EraseWithin().Microseconds())/erasuresPerDeadline

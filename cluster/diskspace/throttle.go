@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // While a cell is short of disk space, a command that stores data may have at most throttleCommandBytes, and all such
@@ -22,13 +23,13 @@ const (
 // space. The store's own check does not suffice. The store refuses only writes that make the state larger, and only
 // after they are in the log. But every write uses disk space until the log is trimmed and the database compacted.
 type Throttle struct {
-	view  func(func(*store.Reader))
+	view  func(func(*state.Reader))
 	clock env.Clock
 	bytes *rate.Limiter
 }
 
 // NewThrottle returns a Throttle. The function view gives it access to this node's replica.
-func NewThrottle(view func(func(*store.Reader)), clock env.Clock) *Throttle {
+func NewThrottle(view func(func(*state.Reader)), clock env.Clock) *Throttle {
 	return &Throttle{view, clock, rate.NewLimiter(throttleBytesPerSecond, throttleBytesPerSecond)}
 }
 
@@ -37,7 +38,7 @@ func NewThrottle(view func(func(*store.Reader)), clock env.Clock) *Throttle {
 // refuses that copy, unless it repeats a write that was already applied.
 func (t *Throttle) Screen(cmds []*wire.Command) {
 	var short bool
-	t.view(func(st *store.Reader) { short = st.IsShortOfDisk() })
+	t.view(func(st *state.Reader) { short = st.IsShortOfDisk() })
 	if !short {
 		return
 	}

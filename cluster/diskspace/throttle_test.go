@@ -7,6 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // TestThrottleBoundsSmallWrites: many small writes together get no more than the throttle allows in a second.
@@ -24,7 +25,7 @@ func TestThrottleBoundsSmallWrites(t *testing.T) {
 	for i := range cmds {
 		cmds[i] = write
 	}
-	NewThrottle(func(fn func(*store.Reader)) { fn(s.Reader) }, frozenClock{}).Screen(cmds)
+	NewThrottle(func(fn func(*state.Reader)) { fn(s.Reader) }, frozenClock{}).Screen(cmds)
 	passed := 0
 	for _, c := range cmds {
 		if c == write {

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // methodKeys is the request with which a follower sends a batch of queries of Redis keys to the leader.
@@ -182,7 +182,7 @@ func (s *Service) serveKeyQueries(ctx context.Context, req *wire.KeyQueryReq) (*
 func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.KeyQuery, asker string, theirs uint64) []*wire.KeyAnswer {
 	r := s.group.LeaderTerm()
 	var recovering bool
-	s.cfg.View(func(st *store.Reader) { recovering = st.Cells().Recovering() })
+	s.cfg.View(func(st *state.Reader) { recovering = st.Cells().Recovering() })
 	if r == nil || recovering || s.keyWrites.waitForWrites(ctx, queries) != nil {
 		return nil
 	}
@@ -195,7 +195,7 @@ func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.Key
 		var a *wire.KeyAnswer
 		// Lock the state for one query at a time, so that a batch of scans does not
 		// block the log.
-		ask := func(st *store.Reader) { a = st.QueryKeys(q, clock+st.JumpedUS()) }
+		ask := func(st *state.Reader) { a = st.QueryKeys(q, clock+st.JumpedUS()) }
 		s.cfg.View(ask)
 		if a == nil && s.group.Barrier(ctx) == nil { // a key has expired: a new entry deletes it
 			s.cfg.View(ask)
@@ -215,7 +215,7 @@ func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.Key
 // calls fn before it returns, with a state that has all writes acknowledged before the call, and with the current log
 // time in microseconds. Otherwise, or if the cell does not serve yet after a recovery, it does not call fn, and the
 // caller must use QueryKeys.
-func (s *Service) ReadIfLeased(fn func(s *store.Reader, clockUS uint64)) {
+func (s *Service) ReadIfLeased(fn func(s *state.Reader, clockUS uint64)) {
 	r := s.group.LeaderTerm()
 	if r == nil || !s.group.CheckAndRenewLease(r) {
 		return
@@ -223,7 +223,7 @@ func (s *Service) ReadIfLeased(fn func(s *store.Reader, clockUS uint64)) {
 	// The leader applies an entry before it responds, so the state has all writes
 	// acknowledged before the lease was checked.
 	clock := r.LogTimeUS(s.cfg.Clock)
-	s.cfg.View(func(st *store.Reader) {
+	s.cfg.View(func(st *state.Reader) {
 		if !st.Cells().Recovering() {
 			fn(st, clock+st.JumpedUS())
 		}

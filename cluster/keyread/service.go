@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Group is the subset of group.Group that a Service uses.
@@ -32,7 +32,7 @@ type Group interface {
 // Config holds the dependencies of a Service.
 type Config struct {
 	// View calls its argument with a consistent, read-only view of this node's replica.
-	View        func(func(*store.Reader))
+	View        func(func(*state.Reader))
 	Peers       *peer.Peers
 	Clock       env.Clock
 	CallTimeout time.Duration // timeout of one request to the leader

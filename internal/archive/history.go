@@ -18,7 +18,7 @@ type Cut struct {
 	Segments []File
 	// Until is the last index to apply, or else the time of the last entry to apply.
 	Until Moment
-	// Sum is the store.BackupPart.Sum that the state must have, if HasSum is set.
+	// Sum is the state.BackupPart.Sum that the state must have, if HasSum is set.
 	Sum    uint64
 	HasSum bool
 	// asked is the time by an operator's clock for which the cut was planned, or zero.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // ChainID names one Raft log. A recovery or a restore begins another log, and so another chain.
@@ -25,7 +25,7 @@ type ChainID struct {
 }
 
 // ChainOf returns the chain to which a state belongs.
-func ChainOf(st *store.Reader) ChainID {
+func ChainOf(st *state.Reader) ChainID {
 	return ChainID{
 		Cluster: hex.EncodeToString(st.Cluster().GetClusterId()),
 		Cell:    cmp.Or(st.Cells().Own().GetName(), wire.FirstCellName),
@@ -48,7 +48,7 @@ type File struct {
 	First, Last uint64
 	// Time is that of the entry Last, in whole milliseconds. A base's may be a little later.
 	Time time.Time
-	// Sum is the store.BackupPart.Sum after Last, if HasSum is set.
+	// Sum is the state.BackupPart.Sum after Last, if HasSum is set.
 	Sum    uint64
 	HasSum bool
 	// Bytes is the size of the file, if it was listed.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // takenBackMax bounds the lines of each kind that TakenBack returns, so that many expulsions cannot hide a lock-out.
@@ -19,7 +19,7 @@ const takenBackMax = 500
 //
 // If ofSession is set, only single sessions are restored, whose revocations stay. The list then has the expulsions from
 // the sessions that match.
-func (r *Reader) TakenBack(ctx context.Context, chain *Chain, restored *store.Reader, ofSession func(id string) bool) []string {
+func (r *Reader) TakenBack(ctx context.Context, chain *Chain, restored *state.Reader, ofSession func(id string) bool) []string {
 	list := withdrawals{restored: restored, ofSession: ofSession, seen: map[string]bool{}, counts: map[string]int{}}
 	scanned, hasGap := restored.Index(), false
 	err := r.eachSegment(ctx, chain.SegmentsAfter(scanned), func(f File, s *fsm.Segment) (bool, error) {
@@ -66,7 +66,7 @@ func (c Cut) BytesAfter() (bytes int64) {
 
 // withdrawals collects the lines of TakenBack.
 type withdrawals struct {
-	restored  *store.Reader
+	restored  *state.Reader
 	ofSession func(id string) bool
 
 	lines  []string

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/backend"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // An operator may read, call, close and disconnect any session without its secret. Each such act is
@@ -40,7 +40,7 @@ func CommitAuditRecord(ctx context.Context, log Proposer, a *wire.NoteAct) (life
 // listAuditRecords returns the recorded acts on a session.
 func (o *Operator) listAuditRecords(session string) []admin.OperatorAct {
 	out := []admin.OperatorAct{}
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		for _, a := range st.AuditRecords(session) {
 			out = append(out, admin.OperatorAct{
 				Act: a.GetAct(), Detail: a.GetDetail(), By: a.GetBy(), At: time.UnixMicro(a.GetWallUs()).UTC(),
@@ -70,7 +70,7 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 		Keys:       []admin.KeyValue{},
 	}
 	if req.Record {
-		o.cfg.State.View(func(st *store.Reader) { out.LogStartUS = st.SnapshotTime().LogStartUS() })
+		o.cfg.State.View(func(st *state.Reader) { out.LogStartUS = st.SnapshotTime().LogStartUS() })
 		out.Record, err = proto.Marshal(&wire.SessionRow{
 			Identity: row.GetIdentity(), TtlUs: row.GetTtlUs(), Shared: row.GetShared(), StateVersion: row.GetStateVersion(),
 			IsNew: row.GetIsNew(), Timers: row.GetTimers(), Listing: row.GetListing(),

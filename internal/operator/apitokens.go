@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // tokenCommitTime bounds the commit of a change of the API tokens.
@@ -25,7 +25,7 @@ func (a apiTokens) list(ctx context.Context, _ struct{}) ([]admin.APITokenInfo, 
 		return nil, err
 	}
 	list := []admin.APITokenInfo{}
-	a.cfg.State.View(func(st *store.Reader) {
+	a.cfg.State.View(func(st *state.Reader) {
 		for _, t := range st.APITokens() {
 			list = append(list, describeAPIToken(t, st.TimeUS()))
 		}
@@ -53,7 +53,7 @@ func (a apiTokens) create(ctx context.Context, req admin.APITokenReq) (out admin
 		return out, err
 	}
 	a.cfg.Log.Info("an API token was created", "name", t.Name, "role", t.Role.Label(), "prefix", t.Prefix, "by", t.By)
-	a.cfg.State.View(func(st *store.Reader) {
+	a.cfg.State.View(func(st *state.Reader) {
 		out.APITokenInfo = describeAPIToken(cmp.Or(st.APITokenByHash(t.Hash), t), st.TimeUS())
 	})
 	out.MissingIn = strings.Join(lagging, ", ")
@@ -65,7 +65,7 @@ func (a apiTokens) revoke(ctx context.Context, req admin.APITokenRef) (out admin
 		return out, err
 	}
 	var hash []byte
-	a.cfg.State.View(func(st *store.Reader) {
+	a.cfg.State.View(func(st *state.Reader) {
 		t := st.APITokenByName(req.Name)
 		hash, out.APITokenInfo = t.GetHash(), describeAPIToken(t, st.TimeUS())
 	})

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // backupsMax bounds the backups that a node serves at once. Each keeps a version of the whole state.
@@ -86,7 +86,7 @@ func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err er
 // OpenPacedBackup is OpenBackup, but the plain content passes through the writer that pace returns.
 func (o *Operator) OpenPacedBackup(pace func(io.Writer) io.Writer) (content io.ReadCloser, info backup.Info, err error) {
 	var recovering bool
-	o.cells.read(func(cells store.Cells) { recovering = cells.Recovering() })
+	o.cells.read(func(cells state.Cells) { recovering = cells.Recovering() })
 	if recovering {
 		return nil, info, wire.Errorf(wire.Code_RETRY, "the cell is recovering")
 	}
@@ -119,9 +119,9 @@ func (o *Operator) OpenPacedBackup(pace func(io.Writer) io.Writer) (content io.R
 func (o *Operator) awaitReasonToYield(ctx context.Context) error {
 	var erasureDelay, lowDiskDelay, erasureDelayMax time.Duration
 	var kept, left uint64
-	o.cfg.State.View(func(st *store.Reader) { kept, _ = st.DiskBudget() })
+	o.cfg.State.View(func(st *state.Reader) { kept, _ = st.DiskBudget() })
 	for env.Sleep(ctx, o.cfg.Clock, yieldCheckEvery) == nil {
-		o.cfg.State.View(func(st *store.Reader) {
+		o.cfg.State.View(func(st *state.Reader) {
 			erasureDelayMax = max(st.EraseWithin()/erasureDelayDivisor, erasureDelayMin)
 			left, _ = st.DiskBudget()
 		})

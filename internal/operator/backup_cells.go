@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // setAttemptsMax bounds the attempts to get snapshots of all cells between which no slot has moved.
@@ -191,7 +191,7 @@ func (c cellBackups) fetchOwn(ctx context.Context) (f cellFile, err error) {
 		return f, err
 	}
 	var index uint64
-	cfg.State.View(func(st *store.Reader) { index = st.Index() })
+	cfg.State.View(func(st *state.Reader) { index = st.Index() })
 	content, info, err := c.o.OpenBackup()
 	if err != nil {
 		return f, err

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // checkTargetTimeout bounds the test of a new target. It leaves time to retry stalled requests, within the minute for which
@@ -24,7 +24,7 @@ type backupPolicy struct{ cfg *Config }
 
 // current returns the policy, or the defaults.
 func (b backupPolicy) current() (p *wire.BackupPolicy) {
-	b.cfg.State.View(func(st *store.Reader) { p = st.BackupPolicy() })
+	b.cfg.State.View(func(st *state.Reader) { p = st.BackupPolicy() })
 	return cmp.Or(
 		p,
 		&wire.BackupPolicy{

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // cellAdmin serves the methods that list, balance and remove cells.
@@ -99,7 +99,7 @@ func (c cellAdmin) reportAsLeader(ctx context.Context, _ struct{}) (admin.CellsS
 
 // readRoster describes the cells as far as this node's roster does.
 func (c cellAdmin) readRoster() (out admin.CellsStatus) {
-	c.dir.read(func(all store.Cells) {
+	c.dir.read(func(all state.Cells) {
 		shares := cells.Shares(all)
 		out.Paused = all.List().GetPaused()
 		for _, m := range membersOf(all) {
@@ -129,7 +129,7 @@ func (c cellAdmin) addLocalFigures(s admin.CellStatus) admin.CellStatus {
 	leader, _ := c.cfg.Group.Leader()
 	s.Reachable, s.Leader, s.Nodes = leader != "", c.cfg.Roster.WorkerName(leader), workerNames(c.cfg.Roster.Workers())
 	s.Obstacle = c.cfg.CellStats().Obstacle
-	c.cfg.State.View(func(st *store.Reader) {
+	c.cfg.State.View(func(st *state.Reader) {
 		s.Sessions = st.Counts().Sessions
 		if h := st.Cells().Own().GetOutgoing(); h != nil && s.Handoff != nil {
 			s.Handoff.Moved, s.Handoff.Remaining = st.Cells().Exported(), st.Cells().SessionsIn(h)

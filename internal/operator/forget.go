@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // forgetInterval is how often the leader looks for nodes to forget.
@@ -57,7 +57,7 @@ func (f *forgetter) findOverdue() (ids []string) {
 // forget removes a server, unless its worker is still in use. RemoveServer refuses a server that responds.
 func (f *forgetter) forget(ctx context.Context, id string) {
 	inUse := false
-	f.cfg.State.View(func(st *store.Reader) {
+	f.cfg.State.View(func(st *state.Reader) {
 		w := st.Worker(id)
 		inUse = w != nil && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED || st.OwnsAnySession(id)
 	})

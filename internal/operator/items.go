@@ -7,7 +7,6 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -33,7 +32,7 @@ func (o *Operator) readItems(ctx context.Context, req admin.ItemsRequest) (out a
 	}
 	var view state.View
 	var gone wire.Code
-	o.cfg.State.View(func(st *store.Reader) { view, gone = st.View(), st.Location(req.ID).GetGone() })
+	o.cfg.State.View(func(st *state.Reader) { view, gone = st.View(), st.Location(req.ID).GetGone() })
 	defer view.Close()
 	s := view.Session(req.ID)
 	if s == nil {

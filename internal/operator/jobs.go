@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // startJobCommand returns the fields of StartJob that drains and rebalances share.
@@ -110,7 +110,7 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 	}
 	// Only one rebalance may be open, and the operator's has precedence over spreading.
 	var cmds []*wire.Command
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		if j := director.SpreadingJob(st); j != nil {
 			end := &wire.EndJob{Job: j.GetId(), State: wire.JobState_JOB_STATE_CANCELLED, Reason: "replaced by a rebalance of " + c.By}
 			cmds = append(cmds, &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}})
@@ -226,7 +226,7 @@ func (o *Operator) listJobs(ctx context.Context, req admin.JobRef) ([]admin.JobI
 }
 
 func (o *Operator) jobRows(req admin.JobRef) (rows []*wire.Job) {
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		switch {
 		case req.Job == 0:
 			rows = st.Jobs(limitOrAll(req.Limit))
@@ -252,7 +252,7 @@ func (o *Operator) jobInfo(j *wire.Job) admin.JobInfo {
 		info.Code = j.GetCode().Label()
 	}
 	var now uint64
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		now = st.TimeUS()
 		info.Remaining = remainingSessions(j, st.Counts().Owned[j.GetWorker()])
 	})

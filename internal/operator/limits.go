@@ -13,14 +13,14 @@ import (
 	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits, err error) {
 	if err := o.cfg.CatchUp(ctx); err != nil {
 		return out, err
 	}
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		out = admin.Limits{LeaseUS: st.LeaseDuration().Microseconds(), Keys: []admin.KeyQuota{}}
 		out.RedisBudget.Used, out.RedisBudget.Limit = st.RedisBudget()
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
@@ -162,7 +162,7 @@ func (o *Operator) commitLimits(ctx context.Context, c admin.LimitsChange) error
 
 // isCountingQuotaUsage reports whether the existing keys of a new quota are still being counted.
 func (o *Operator) isCountingQuotaUsage() (counts bool) {
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		list, _ := st.KeyQuotas()
 		counts = slices.ContainsFunc(list, func(q *wire.KeyQuota) bool { return q.GetNext() != 0 })
 	})

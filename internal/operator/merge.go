@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // allCells serves the requests that cover all cells, by merging the cells' responses.
@@ -165,7 +165,7 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 // describeSilentCell returns the status of a cell that does not respond, from the roster.
 func (a allCells) describeSilentCell(cell *admin.CellStatus) admin.Status {
 	st := admin.Status{FailureTolerance: -1}
-	a.o.cells.read(func(cells store.Cells) {
+	a.o.cells.read(func(cells state.Cells) {
 		st.FeatureLevel = cells.Record(cell.ID).GetFeatureLevel()
 		for _, w := range cells.Record(cell.ID).GetWorkers() {
 			ns := nodeStatus(w, false)

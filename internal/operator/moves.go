@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // parseReason parses the reason of a move, as the admin API spells it.
@@ -141,7 +141,7 @@ func (o *Operator) listMigrations(_ context.Context, req admin.MigrationsReq) ([
 		ended[r.Migration] = r
 	}
 	var rows []*wire.Migration
-	o.cfg.State.View(func(st *store.Reader) { rows = st.Migrations(req.Limit) })
+	o.cfg.State.View(func(st *state.Reader) { rows = st.Migrations(req.Limit) })
 	out := make([]admin.MigrationInfo, 0, len(rows))
 	for _, m := range rows {
 		info := o.migrationInfo(m)

@@ -29,7 +29,7 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Proposer commits commands to the replicated log.
@@ -54,7 +54,7 @@ type Group interface {
 
 // State is this node's copy of the replicated state.
 type State interface {
-	View(func(*store.Reader))
+	View(func(*state.Reader))
 	HashAt(index uint64) (hash, at uint64, ok bool)
 	OpenBackup() fsm.Backup
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/baton-cluster/baton/membership"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -44,7 +45,7 @@ type testLog struct {
 	backup    func(io.Writer) error
 }
 
-func (l *testLog) View(fn func(*store.Reader)) {
+func (l *testLog) View(fn func(*state.Reader)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	fn(l.store.Reader)
@@ -70,7 +71,7 @@ type testGroup struct {
 }
 
 func (g testGroup) ProposeWait(_ context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
-	g.log.View(func(*store.Reader) { g.log.proposers = append(g.log.proposers, g.self) })
+	g.log.View(func(*state.Reader) { g.log.proposers = append(g.log.proposers, g.self) })
 	return g.log.apply(cmds...), nil
 }
 
@@ -182,7 +183,7 @@ func TestDrainIsForwarded(t *testing.T) {
 	if job.Kind != "drain" || job.Node != "n2" || job.By != "admin (ann)" {
 		t.Errorf("started %+v", job)
 	}
-	log.View(func(st *store.Reader) {
+	log.View(func(st *state.Reader) {
 		if state := st.Worker("n2").
 			GetState(); state != wire.WorkerState_WORKER_STATE_DRAINING ||
 			!slices.Equal(log.proposers, []string{"n1"}) {

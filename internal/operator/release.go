@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // releaseTimeout bounds one attempt to reach an owner, and releasePause lies between two attempts.
@@ -24,7 +24,7 @@ type releases struct{ cfg *Config }
 func (r releases) await(ctx context.Context, session string, owner *wire.Owner) error {
 	for {
 		var w *wire.WorkerRow
-		r.cfg.State.View(func(st *store.Reader) {
+		r.cfg.State.View(func(st *state.Reader) {
 			if st.IsValidOwner(owner) {
 				w = st.Worker(owner.GetWorker())
 			}

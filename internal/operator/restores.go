@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // restores proposes the steps by which a session is restored or imported. store/restore.go has the rules.
@@ -58,7 +59,7 @@ func (r restores) propose(ctx context.Context, steps ...*wire.Command) (*wire.Re
 
 func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.RestoreRef, error) {
 	var isTooNew bool // no node could serve the session
-	r.cfg.State.View(func(st *store.Reader) {
+	r.cfg.State.View(func(st *state.Reader) {
 		isTooNew = req.StateVersion > 0 && req.StateVersion > st.NewestReadableVersion()
 	})
 	if isTooNew {
@@ -70,9 +71,9 @@ func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.Re
 		Identity: req.Identity, Address: req.Address, Token: req.TokenName, StateVersion: req.StateVersion, IsNew: req.IsNew,
 	}}})
 	ref := admin.RestoreRef{ID: req.ID, Nonce: req.Nonce, Number: res.GetCurrent(), Replaces: res.GetEpoch() != 0}
-	r.cfg.State.View(func(st *store.Reader) {
+	r.cfg.State.View(func(st *state.Reader) {
 		if st.Archive() != nil {
-			ref.Index, ref.Cell = res.GetPosition()>>store.PositionBits, st.Cells().Own().GetName()
+			ref.Index, ref.Cell = res.GetPosition()>>state.PositionBits, st.Cells().Own().GetName()
 		}
 	})
 	return ref, err

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // addRoutes binds each method of the admin API to its handler.
@@ -297,7 +297,7 @@ func (o *Operator) debug(ctx context.Context, req struct{}) (admin.Debug, error)
 // whenServing makes fn fail while this node's cell is recovering, because the state that it uses is that of a backup.
 func whenServing[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, Resp] {
 	return func(ctx context.Context, req Req) (resp Resp, err error) {
-		o.cells.read(func(cells store.Cells) { err = cells.CheckServing() })
+		o.cells.read(func(cells state.Cells) { err = cells.CheckServing() })
 		if err != nil {
 			return resp, err
 		}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The handler of a method covers one cell, and runs on a node of that cell. The function that adds its route
@@ -199,36 +199,36 @@ func forEachCell[Resp any](cells []*wire.CellMember, fn func(cell uint32) (Resp,
 // cellDirectory finds cells and their nodes in this node's copy of the roster.
 type cellDirectory struct{ cfg *Config }
 
-func (d cellDirectory) read(fn func(store.Cells)) {
-	d.cfg.State.View(func(st *store.Reader) { fn(st.Cells()) })
+func (d cellDirectory) read(fn func(state.Cells)) {
+	d.cfg.State.View(func(st *state.Reader) { fn(st.Cells()) })
 }
 
 // enabled reports whether the cluster has ever had a second cell.
 func (d cellDirectory) enabled() (yes bool) {
-	d.read(func(cells store.Cells) { yes = cells.Enabled() })
+	d.read(func(cells state.Cells) { yes = cells.Enabled() })
 	return yes
 }
 
 // id returns the id of this node's cell.
 func (d cellDirectory) id() (id uint32) {
-	d.read(func(cells store.Cells) { id = cells.ID() })
+	d.read(func(cells state.Cells) { id = cells.ID() })
 	return id
 }
 
 // ownName returns the name of this node's cell for responses. It is "" until the cluster has had a second cell.
 func (d cellDirectory) ownName() (name string) {
-	d.read(func(cells store.Cells) { name = cells.Own().GetName() })
+	d.read(func(cells state.Cells) { name = cells.Own().GetName() })
 	return name
 }
 
 // members returns all cells, sorted by id.
 func (d cellDirectory) members() (list []*wire.CellMember) {
-	d.read(func(cells store.Cells) { list = membersOf(cells) })
+	d.read(func(cells state.Cells) { list = membersOf(cells) })
 	return list
 }
 
 // membersOf returns all cells, sorted by id. Without a list of cells it returns the first cell and this one.
-func membersOf(cells store.Cells) []*wire.CellMember {
+func membersOf(cells state.Cells) []*wire.CellMember {
 	if list := cells.List(); list != nil {
 		return list.GetMembers()
 	}
@@ -252,9 +252,9 @@ func (d cellDirectory) findID(name string) (uint32, error) {
 	return 0, wire.Errorf(wire.Code_UNKNOWN_CELL, "the cluster has no cell %q: `baton cells` lists them", name)
 }
 
-// ofSession is store.Cells.CellOf.
+// ofSession is state.Cells.CellOf.
 func (d cellDirectory) ofSession(session string) (cell uint32, here bool) {
-	d.read(func(cells store.Cells) { cell, here = cells.CellOf(session) })
+	d.read(func(cells state.Cells) { cell, here = cells.CellOf(session) })
 	return cell, here
 }
 
@@ -262,7 +262,7 @@ func (d cellDirectory) ofSession(session string) (cell uint32, here bool) {
 // this node's.
 func (d cellDirectory) findWorker(node string) (found *wire.WorkerRow, cell uint32, err error) {
 	found, err = d.cfg.Roster.FindWorker(node)
-	d.read(func(cells store.Cells) {
+	d.read(func(cells state.Cells) {
 		cell = cells.ID()
 		for _, other := range cells.Others() {
 			for _, w := range other.GetWorkers() {

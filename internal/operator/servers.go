@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // findServer returns the id of the Raft server with the given node name or id.
@@ -65,7 +65,7 @@ func (o *Operator) removeServer(ctx context.Context, req admin.RemoveRequest) (a
 		}
 	}
 	owned := false
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		row = st.Worker(id)
 		owned = st.OwnsAnySession(id)
 	})
@@ -108,7 +108,7 @@ func (o *Operator) RemoveStaleWorkers(ctx context.Context) {
 			continue // the configuration is not available at the moment
 		}
 		var gone []*wire.Command
-		o.cfg.State.View(func(st *store.Reader) {
+		o.cfg.State.View(func(st *state.Reader) {
 			for _, w := range st.Workers() {
 				if w.GetState() != wire.WorkerState_WORKER_STATE_FENCED || servers[w.GetId()] || st.OwnsAnySession(w.GetId()) {
 					continue
@@ -150,7 +150,7 @@ func (o *Operator) makeNodeLeave(ctx context.Context, req admin.NodeRef) (admin.
 func (o *Operator) unregisteredNodes(servers []cluster.Server) (out []admin.NodeStatus) {
 	for _, s := range servers {
 		var row *wire.WorkerRow
-		o.cfg.State.View(func(st *store.Reader) { row = st.Worker(s.ID) })
+		o.cfg.State.View(func(st *state.Reader) { row = st.Worker(s.ID) })
 		if row != nil {
 			continue
 		}

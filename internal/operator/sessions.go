@@ -10,7 +10,6 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -27,9 +26,9 @@ func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]adm
 		}
 		id = w.GetId()
 	}
-	var rows []store.Summary
+	var rows []state.Summary
 	var now uint64
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		now = st.TimeUS()
 		switch {
 		case f.Identity != "":
@@ -45,21 +44,21 @@ func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]adm
 	return o.sessionInfos(rows, now), nil
 }
 
-func parsePage(f admin.SessionFilter) (store.Page, error) {
+func parsePage(f admin.SessionFilter) (state.Page, error) {
 	if f.Limit < 1 || f.Limit > admin.SessionsPageMax {
-		return store.Page{}, wire.Errorf(
+		return state.Page{}, wire.Errorf(
 			wire.Code_BAD_REQUEST,
 			"a page has 1 to %d sessions: request longer lists page by page",
 			admin.SessionsPageMax,
 		)
 	}
 	if f.Failures && f.Owner != "" {
-		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "select sessions either by their owner or by their failures")
+		return state.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "select sessions either by their owner or by their failures")
 	}
 	if f.Identity != "" && (f.Failures || f.Owner != "" || f.Prefix != "") {
-		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "select a user's sessions without an owner, a prefix or failures")
+		return state.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "select a user's sessions without an owner, a prefix or failures")
 	}
-	return store.Page{Prefix: f.Prefix, After: f.After, Limit: f.Limit}, nil
+	return state.Page{Prefix: f.Prefix, After: f.After, Limit: f.Limit}, nil
 }
 
 // limitOrAll returns limit, or the largest int if limit is not positive.
@@ -79,16 +78,16 @@ func (o *Operator) listUnowned(ctx context.Context, f admin.SessionFilter) ([]ad
 	if err := o.cfg.CatchUp(ctx); err != nil {
 		return nil, err
 	}
-	var rows []store.Summary
+	var rows []state.Summary
 	var now uint64
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		now = st.TimeUS()
 		rows = st.OwnerlessSessions(page)
 	})
 	return o.sessionInfos(rows, now), nil
 }
 
-func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.SessionInfo {
+func (o *Operator) sessionInfos(rows []state.Summary, now uint64) []admin.SessionInfo {
 	out := make([]admin.SessionInfo, 0, len(rows))
 	cell := o.cells.ownName()
 	for i, r := range rows {
@@ -98,7 +97,7 @@ func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.Sessio
 	return out
 }
 
-func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
+func (o *Operator) sessionInfo(s state.Summary, now uint64) admin.SessionInfo {
 	i := admin.SessionInfo{
 		ID:           s.ID,
 		Incarnation:  s.Owner.GetIncarnation(),
@@ -126,16 +125,16 @@ func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 }
 
 // loadSession catches up with the log, and returns a session and the current log time.
-func (o *Operator) loadSession(ctx context.Context, id string) (row *wire.SessionRow, sum store.Summary, now uint64, err error) {
-	return o.loadSessionAnd(ctx, id, func(*store.Reader) {})
+func (o *Operator) loadSession(ctx context.Context, id string) (row *wire.SessionRow, sum state.Summary, now uint64, err error) {
+	return o.loadSessionAnd(ctx, id, func(*state.Reader) {})
 }
 
 // loadSessionAnd is like loadSession. If the session exists, it also calls readMore with the state that has the row.
 func (o *Operator) loadSessionAnd(
 	ctx context.Context,
 	id string,
-	readMore func(*store.Reader),
-) (row *wire.SessionRow, sum store.Summary, now uint64, err error) {
+	readMore func(*state.Reader),
+) (row *wire.SessionRow, sum state.Summary, now uint64, err error) {
 	if err := wire.CheckSessionID(id); err != nil {
 		return nil, sum, 0, err
 	}
@@ -143,7 +142,7 @@ func (o *Operator) loadSessionAnd(
 		return nil, sum, 0, err
 	}
 	var gone wire.Code
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		row = st.Row(id)
 		for i, t := range row.GetTimers() {
 			row.Timers[i] = st.CorrectWait(t)
@@ -163,7 +162,7 @@ func (o *Operator) loadSessionAnd(
 
 func (o *Operator) showSession(ctx context.Context, ref admin.SessionRef) (admin.SessionInfo, error) {
 	var view state.View // for the journals, because reading a view delays no entry
-	row, sum, now, err := o.loadSessionAnd(ctx, ref.ID, func(st *store.Reader) { view = st.View() })
+	row, sum, now, err := o.loadSessionAnd(ctx, ref.ID, func(st *state.Reader) { view = st.View() })
 	if err != nil {
 		return admin.SessionInfo{}, err
 	}
@@ -216,7 +215,7 @@ func (o *Operator) explainSession(ctx context.Context, ref admin.SessionRef) (ad
 // addMigrationMetadata adds to a session's history the metadata of its migrations and the pauses
 // of its batches, as far as their records still exist.
 func (o *Operator) addMigrationMetadata(e *admin.Explanation) {
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		for i := range e.Changes {
 			if m := st.Migration(e.Changes[i].Migration); m != nil && e.Changes[i].Migration != 0 {
 				e.Changes[i].Metadata = metadataOf(m.GetMetadata())

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // LocalStatus holds the figures of a node that come neither from Raft nor from the director.
@@ -104,7 +104,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		AppliedIndex: stats.Applied,
 	}
 	var missingApps map[string][]string
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		counts, c := st.Counts(), st.Cluster()
 		missingApps = st.MissingApps()
 		out.FeatureLevel, out.BuildFeatureLevel, out.Epoch = c.GetFeatureLevel(), wire.FeatureLevel, st.Epochs()
@@ -175,7 +175,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	addCallFaults(&out, reports)
 	addDiskFaults(&out)
 	addLinkFaults(&out, reports)
-	o.cfg.State.View(func(st *store.Reader) { out.BrokenLinks = listBrokenLinks(out.Nodes, reports, st.Cells().AnyWorker) })
+	o.cfg.State.View(func(st *state.Reader) { out.BrokenLinks = listBrokenLinks(out.Nodes, reports, st.Cells().AnyWorker) })
 	out.Healthy = out.Healthy && len(out.BrokenLinks) == 0
 	addBackupTrouble(&out, backupPolicy{&o.cfg}.current())
 	return out

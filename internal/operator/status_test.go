@@ -5,19 +5,19 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // TestExpiryOfASession is none while an alarm keeps it, though no client is attached.
 func TestExpiryOfASession(t *testing.T) {
 	for _, c := range []struct {
-		s    store.Summary
+		s    state.Summary
 		want int64
 	}{
-		{store.Summary{TTLUS: 60e6, ExpiresUS: 100e6}, 30},
-		{store.Summary{TTLUS: 60e6, ExpiresUS: 50e6}, 0},
-		{store.Summary{TTLUS: 60e6, DueUS: 100e6}, -1},
-		{store.Summary{TTLUS: 60e6, Attached: 1}, -1},
+		{state.Summary{TTLUS: 60e6, ExpiresUS: 100e6}, 30},
+		{state.Summary{TTLUS: 60e6, ExpiresUS: 50e6}, 0},
+		{state.Summary{TTLUS: 60e6, DueUS: 100e6}, -1},
+		{state.Summary{TTLUS: 60e6, Attached: 1}, -1},
 	} {
 		if got := (&Operator{}).sessionInfo(c.s, 70e6).ExpiresInS; got != c.want {
 			t.Errorf("%+v: expires in %d s, want %d", c.s, got, c.want)

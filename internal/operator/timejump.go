@@ -5,17 +5,17 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
-func timeJumpOf(st *store.Reader) admin.TimeJump {
+func timeJumpOf(st *state.Reader) admin.TimeJump {
 	return admin.TimeJump{PendingUS: st.WallClock().GetPendingUs(), TotalUS: st.JumpedUS()}
 }
 
 func (o *Operator) decideTimeJump(ctx context.Context, d admin.TimeJumpDecision) (out admin.TimeJump, err error) {
 	var recorded *wire.WallClock
 	var voters []string
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		recorded = st.WallClock()
 		_, voters = st.Voters()
 	})
@@ -34,6 +34,6 @@ func (o *Operator) decideTimeJump(ctx context.Context, d admin.TimeJumpDecision)
 		&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: c}},
 		"the jump has been decided meanwhile; see the cluster's status",
 	)
-	o.cfg.State.View(func(st *store.Reader) { out = timeJumpOf(st) })
+	o.cfg.State.View(func(st *state.Reader) { out = timeJumpOf(st) })
 	return out, err
 }

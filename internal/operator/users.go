@@ -5,12 +5,12 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func (o *Operator) listUsers(_ context.Context, req admin.UsersRequest) ([]admin.UserUsage, error) {
 	users := []admin.UserUsage{}
-	o.cfg.State.View(func(st *store.Reader) {
+	o.cfg.State.View(func(st *state.Reader) {
 		for _, u := range st.Users(req.After, admin.UsersPage) {
 			users = append(users, admin.UserUsage{Identity: u.Identity, Sessions: u.Sessions, Bytes: uint64(u.Bytes)})
 		}
@@ -36,7 +36,7 @@ func (a allCells) listUsers(ctx context.Context, req admin.UsersRequest) ([]admi
 }
 
 // sessionsOfUser returns a page of the sessions that count for a user, each with that user's bytes.
-func sessionsOfUser(st *store.Reader, identity string, page store.Page) (rows []store.Summary) {
+func sessionsOfUser(st *state.Reader, identity string, page state.Page) (rows []state.Summary) {
 	for _, s := range st.SessionsOfUser(identity, page.After, page.Limit) {
 		row, _ := st.Session(s.ID)
 		row.Bytes = uint64(s.Bytes)

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // verifyCluster compares, across the reachable nodes of this node's cell, the hashes of the replicated state at one
@@ -28,7 +28,7 @@ func (o *Operator) verifyCluster(ctx context.Context, _ struct{}) (admin.Verdict
 	v.Unreachable = append(v.Unreachable, unreachable...)
 	checkIntervals(&v, intervals)
 	o.checkIntervalsAgainstLog(&v, intervals)
-	o.cells.read(func(cells store.Cells) {
+	o.cells.read(func(cells state.Cells) {
 		v.Violations = append(v.Violations, findStrayRows(cells.Row(), cells.SessionsIn)...)
 	})
 	if err := o.compareHashes(ctx, &v); err != nil {
@@ -103,7 +103,7 @@ func (o *Operator) fetchIntervals(ctx context.Context, w *wire.WorkerRow) ([]adm
 		return o.localIntervals(intervalsReq{}), nil
 	}
 	owned := 0
-	o.cfg.State.View(func(st *store.Reader) { owned = st.Counts().Owned[w.GetId()] })
+	o.cfg.State.View(func(st *state.Reader) { owned = st.Counts().Owned[w.GetId()] })
 	for parts := uint64(1 + owned/intervalsPart); ; parts *= 2 {
 		all, err := o.fetchIntervalParts(ctx, w, parts)
 		if wire.CodeOf(err) != wire.Code_REPLY_TOO_LARGE || parts >= intervalsPartsMax {
@@ -167,7 +167,7 @@ func (o *Operator) checkIntervalsAgainstLog(v *admin.Verdict, intervals []admin.
 		byEpoch, known := owners[s.Session]
 		if !known {
 			byEpoch = map[uint64]*wire.Owner{}
-			o.cfg.State.View(func(st *store.Reader) {
+			o.cfg.State.View(func(st *state.Reader) {
 				for _, h := range st.History(s.Session) {
 					byEpoch[h.GetEpoch()] = h.GetOwner()
 				}

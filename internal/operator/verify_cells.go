@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // verify merges the verdicts of all cells, and checks that each slot has one home.
@@ -50,7 +50,7 @@ var methodClaims = admin.Method[struct{}, slotClaims]{Path: "/slot-claims", Acce
 
 func (a allCells) readClaims(ctx context.Context, _ struct{}) (c slotClaims, err error) {
 	err = a.o.cfg.CatchUp(ctx)
-	a.o.cells.read(func(cells store.Cells) { c = slotClaims{cells.Own(), cells.Row().GetCeded() != nil} })
+	a.o.cells.read(func(cells state.Cells) { c = slotClaims{cells.Own(), cells.Row().GetCeded() != nil} })
 	return c, err
 }
 
@@ -112,7 +112,7 @@ func checkHomes(v *admin.Verdict, claims []slotClaims) {
 }
 
 // findStrayRows describes the slots in which a cell has sessions, although the slots are neither its own nor
-// arriving. row is the cell's state, or nil; sessionsIn is store.Cells.SessionsIn.
+// arriving. row is the cell's state, or nil; sessionsIn is state.Cells.SessionsIn.
 func findStrayRows(row *wire.CellRow, sessionsIn func(*wire.Handoff) int) []string {
 	if row == nil {
 		return nil

@@ -69,3 +69,6 @@ func ParsePushCursor(text string) (c PushCursor, ok bool) {
 
 // IsAsleep reports whether the session exists, and sleeps.
 func (l *Location) IsAsleep() bool { return l.GetFound() && l.GetOwner().GetWorker() == "" }
+
+// OpenedByNode is the value of OpenSession.By if a node opens the session for its application or for a back end.
+const OpenedByNode = "node"

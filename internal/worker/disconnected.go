@@ -7,7 +7,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -94,7 +93,7 @@ func (d *disconnectedClients) await() {
 		}
 		var epoch uint64
 		var wait time.Duration
-		d.w.cfg.View(func(st *store.Reader) {
+		d.w.cfg.View(func(st *state.Reader) {
 			counts := st.Counts()
 			epoch, wait = st.Epochs(), migrate.ReconnectTime(counts.Sessions-counts.Asleep, migrate.Candidates(st.Workers()))
 		})
@@ -181,9 +180,9 @@ func (d *disconnectedClients) detachAll() {
 			w.cfg.Logger.Info("clients have not returned after a failover, and are detached", "sessions", sessions)
 		}
 	}()
-	for page := (store.Page{Limit: disconnectedPage}); ; {
+	for page := (state.Page{Limit: disconnectedPage}); ; {
 		var inherited []state.Inheritance
-		w.cfg.View(func(st *store.Reader) { inherited, page.After = st.Inheritances(self, page) })
+		w.cfg.View(func(st *state.Reader) { inherited, page.After = st.Inheritances(self, page) })
 		before := sessions
 		for _, in := range inherited {
 			if d.areAwaited(in.Epoch) {

@@ -23,7 +23,7 @@ func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Re
 		return nil
 	}
 	var number uint64
-	w.cfg.View(func(st *store.Reader) {
+	w.cfg.View(func(st *state.Reader) {
 		if w.lastResults.areIn(st, s.id) {
 			res, number = store.ResumeInherited(st, c)
 		}
@@ -48,7 +48,7 @@ func (s *session) absentOf(in state.Inheritance) []state.Attachment {
 // inheritance returns the attachments that the session kept when a failover gave it to this worker, as the local
 // replica shows them.
 func (s *session) inheritance(self *wire.Owner) (in state.Inheritance) {
-	s.w.cfg.View(func(st *store.Reader) { in = st.Inheritance(self, s.id) })
+	s.w.cfg.View(func(st *state.Reader) { in = st.Inheritance(self, s.id) })
 	return in
 }
 

@@ -25,7 +25,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -282,7 +282,7 @@ func newWorldOn(t testing.TB, log *testLog, register func(*testApp), names ...st
 		})
 		wk.SetIncarnation(res.GetEpoch())
 		w.workers[name] = wk
-		replica.Subscribe(func(e []store.Event) { p.deliver(fromLocal, func() { wk.Observe(e) }) })
+		replica.Subscribe(func(e []state.Event) { p.deliver(fromLocal, func() { wk.Observe(e) }) })
 	}
 	t.Cleanup(w.close)
 	return w
@@ -389,7 +389,7 @@ func (p peers) Assign(_ context.Context, id string) (*wire.Location, error) {
 }
 
 func (p peers) location(id string) (loc *wire.Location) {
-	p.w.log.View(func(st *store.Reader) { loc = st.Location(id) })
+	p.w.log.View(func(st *state.Reader) { loc = st.Location(id) })
 	return loc
 }
 
@@ -662,7 +662,7 @@ func (c *client) taken() {
 }
 
 func (w *world) row(session string) (row *wire.SessionRow) {
-	w.log.View(func(st *store.Reader) { row = st.Row(session) })
+	w.log.View(func(st *state.Reader) { row = st.Row(session) })
 	return row
 }
 

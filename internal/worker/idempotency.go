@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The log decides whether a call with an idempotency key takes effect (I1). The owner looks the key up first, so that
@@ -41,7 +41,7 @@ func (t *recentRecords) add(w *wire.Write, position uint64) {
 	if len(t.list) == recentRecordsMax {
 		t.dropUpTo(t.list[0].index)
 	}
-	t.list = append(t.list, recentRecord{position >> store.PositionBits, w.GetNode().GetRecord(), w.GetReply()})
+	t.list = append(t.list, recentRecord{position >> state.PositionBits, w.GetNode().GetRecord(), w.GetReply()})
 }
 
 // dropUpTo forgets the idempotency records that were committed at or before a log index. Lookups must then find them in
@@ -65,7 +65,7 @@ func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code)
 	}
 	w, recent := b.s.w, &b.act.records
 	var applied uint64
-	lookUp := func(st *store.Reader) {
+	lookUp := func(st *state.Reader) {
 		applied = st.Index()
 		reply, code = st.LookUpKey(b.s.id, b.act.life.FirstEpoch, k)
 	}

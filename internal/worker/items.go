@@ -6,7 +6,6 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -69,7 +68,7 @@ func (r *recentItems) add(changes []*wire.CollectionChange, position uint64) {
 // index.
 func (r *recentItems) dropUpTo(index uint64) {
 	r.base = max(r.base, index)
-	position := (index+1)<<store.PositionBits - 1
+	position := (index+1)<<state.PositionBits - 1
 	for name, recent := range r.byName {
 		before := len(recent.changes)
 		recent.dropUpTo(position)

@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // TestOnEnd: the application is notified, once and with the reason, of each session
@@ -79,7 +79,7 @@ func TestOnEndAtANodeThatLags(t *testing.T) {
 	warm := mv.invite(c)
 	mv.moved(mv.sendSession(c))
 	warm.pivoted(mv.m.GetSourceEpoch())
-	w.workers["a"].Observe([]store.Event{{Kind: store.EventSession, Session: "s"}})
+	w.workers["a"].Observe([]state.Event{{Kind: state.EventSession, Session: "s"}})
 	// The order is open, because an event that was already on its way may have told the fenced node earlier.
 	if got := map[handler.EndReason]bool{<-ends: true, <-ends: true}; !got[handler.EndMoved] || !got[handler.EndLost] {
 		t.Fatalf("the source of the move and the fenced node got %v", got)

@@ -35,7 +35,7 @@ func (l *lastResults) record(cmds []*wire.Command, results []*wire.Result, err e
 		raiseTo(&l.ofAll, math.MaxUint64)
 	}
 	for i, res := range results {
-		index := res.GetPosition() >> store.PositionBits
+		index := logIndexOf(res)
 		switch c := cmds[i]; {
 		case c.GetReadMarker() != nil: // it changes nothing
 		case c.GetWrite() != nil: // spares the most frequent command the reflection in Session
@@ -55,7 +55,7 @@ func raiseTo(v *atomic.Uint64, least uint64) {
 }
 
 // areIn reports whether a replica has applied all recorded commands that may concern a session.
-func (l *lastResults) areIn(replica *store.Reader, session string) bool {
+func (l *lastResults) areIn(replica *state.Reader, session string) bool {
 	return replica.Index() >= max(l.slotOf(session).Load(), l.ofAll.Load())
 }
 
@@ -64,7 +64,7 @@ func (l *lastResults) areIn(replica *store.Reader, session string) bool {
 func (s *session) claimLocally(cmd *wire.Command) (res *wire.Result) {
 	w, claim := s.w, cmd.GetClaim()
 	nowUS := w.cfg.LogTime()
-	w.cfg.View(func(st *store.Reader) {
+	w.cfg.View(func(st *state.Reader) {
 		if w.lastResults.areIn(st, s.id) && !mayHaveExpired(st, st.Header(s.id), nowUS) {
 			res = store.TryClaim(st, claim)
 		}
@@ -81,6 +81,6 @@ const expiryMarginUS = 10_000_000
 
 // mayHaveExpired reports whether a session's TTL could have ended by the log time nowUS, in an entry that the replica
 // has not applied. s is nil if the replica lacks the session.
-func mayHaveExpired(replica *store.Reader, s *state.Session, nowUS uint64) bool {
+func mayHaveExpired(replica *state.Reader, s *state.Session, nowUS uint64) bool {
 	return s == nil || cmp.Or(s.ExpiresUS, state.SaturatingAdd(replica.TimeUS(), s.TTLUS)) <= nowUS+expiryMarginUS
 }

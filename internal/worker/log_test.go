@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/store/table"
 )
 
@@ -72,7 +72,7 @@ func newTestLogOn(newEngine func() table.Engine) *testLog {
 
 // committedTimeUS returns the log time of the last entry, which a node estimates although its replica lags.
 func (l *testLog) committedTimeUS() (us uint64) {
-	l.View(func(st *store.Reader) { us = st.TimeUS() })
+	l.View(func(st *state.Reader) { us = st.TimeUS() })
 	return us
 }
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Each activation counts in Config.Memory (P9): in equal parts for the streams of its clients, or else in a holding of its
@@ -71,7 +71,7 @@ func weigh(dataBytes int) int { return min(activationBytes+2*dataBytes, activati
 // weighAlone is weigh for a session without clients. It adds the work for which the session is active. s.mu is held.
 func (s *session) weighAlone(dataBytes int) int {
 	if s.inbox.pending {
-		s.w.cfg.View(func(st *store.Reader) { dataBytes += st.WaitingQueues("", s.id).OfAll.Bytes })
+		s.w.cfg.View(func(st *state.Reader) { dataBytes += st.WaitingQueues("", s.id).OfAll.Bytes })
 	}
 	return actorBytes + weigh(dataBytes)
 }
@@ -93,7 +93,7 @@ func (a *activation) dataBytes() int {
 
 // reserveMemory reports whether the session may be active for work that has no client. The user is zero if it is not known
 // yet. s.mu is held.
-func (s *session) reserveMemory(sum store.Summary, user wire.CallerKey) bool {
+func (s *session) reserveMemory(sum state.Summary, user wire.CallerKey) bool {
 	f := &s.memory
 	if s.w.cfg.Memory == nil || len(s.queues) > 0 || f.holding != nil && !f.isOver {
 		return true
@@ -105,7 +105,7 @@ func (s *session) reserveMemory(sum store.Summary, user wire.CallerKey) bool {
 
 // admitsNodeRequest reports whether there is memory for a request from a node. Only users are refused: back ends, tasks and
 // operators have limits of their own, and a call that was sent before was admitted then. s.mu is held.
-func (s *session) admitsNodeRequest(sum store.Summary, r *request) bool {
+func (s *session) admitsNodeRequest(sum state.Summary, r *request) bool {
 	user := r.user()
 	return user.IsZero() || r.resent || s.reserveMemory(sum, user)
 }

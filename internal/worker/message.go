@@ -3,7 +3,7 @@ package worker
 import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The owner reads a session's messages from its local replica, runs their handlers, and commits each outcome together
@@ -33,8 +33,8 @@ func (src messageSource) offer(b *batch) {
 		return
 	}
 	var messages []*wire.Message
-	var sum store.Summary
-	s.w.cfg.View(func(st *store.Reader) {
+	var sum state.Summary
+	s.w.cfg.View(func(st *state.Reader) {
 		// A state machine that lags behind the epoch may hold messages that an earlier owner delivered.
 		if sum, _ = st.Session(s.id); sum.Epoch == s.act.epoch {
 			messages = st.Inbox(s.id, s.inbox.delivered, batchRequestsMax)
@@ -180,7 +180,7 @@ func (w *Worker) recordDelivery(session string, m *wire.Message, reply *wire.Rep
 // reportDroppedMessage logs and counts a message that the store has dropped. All nodes see the event, and only the node
 // that the event names reports it. A node that replays its log has no incarnation yet, and so does not report the
 // message again.
-func (w *Worker) reportDroppedMessage(e store.Event) {
+func (w *Worker) reportDroppedMessage(e state.Event) {
 	m := e.Message
 	if e.Worker == w.cfg.ID && w.Incarnation() != 0 {
 		w.counters.add(MessageDropped)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // This file has what happens to due work whose handler this node's build lacks, as after a rollback. The work waits, as
@@ -67,7 +67,7 @@ func (w *Worker) awaitsReadingBuild(session string, r *request) bool {
 // isDeploying reports whether the nodes have different versions. No work fails for a missing handler meanwhile,
 // however long the deploy takes.
 func (w *Worker) isDeploying() (is bool) {
-	w.cfg.View(func(st *store.Reader) {
+	w.cfg.View(func(st *state.Reader) {
 		own := st.Worker(w.cfg.ID).GetVersion()
 		is = slices.ContainsFunc(st.Workers(), func(other *wire.WorkerRow) bool { return other.GetVersion() != own })
 	})

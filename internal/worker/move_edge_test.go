@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/move"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -414,9 +414,9 @@ func TestStopDuringAMoveReportsNoMove(t *testing.T) {
 func TestObserveOthers(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
-	w.workers["a"].Observe([]store.Event{
-		{Kind: store.EventSession, Session: "x"}, {Kind: store.EventMigration, Migration: 5},
-		{Kind: store.EventWorker, Worker: "a"}, {Kind: store.EventRestored},
+	w.workers["a"].Observe([]state.Event{
+		{Kind: state.EventSession, Session: "x"}, {Kind: state.EventMigration, Migration: 5},
+		{Kind: state.EventWorker, Worker: "a"}, {Kind: state.EventRestored},
 	})
 	c.ok(c.write("incr", "n"), "1")
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -122,7 +122,7 @@ func (mv *testMove) failed(ch chan handed, want wire.Code) {
 }
 
 func (mv *testMove) logged() (m *wire.Migration) {
-	mv.w.log.View(func(st *store.Reader) { m = st.Migration(mv.m.GetId()) })
+	mv.w.log.View(func(st *state.Reader) { m = st.Migration(mv.m.GetId()) })
 	return m
 }
 

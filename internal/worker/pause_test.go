@@ -10,7 +10,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A simulation of paused owners, in virtual time: real workers over a real store,
@@ -261,7 +261,7 @@ func (s *pauseSim) wake(name string) {
 
 // registered is the incarnation on record.
 func (s *pauseSim) registered(name string) (n uint64) {
-	s.w.log.View(func(st *store.Reader) { n = st.Worker(name).GetIncarnation() })
+	s.w.log.View(func(st *state.Reader) { n = st.Worker(name).GetIncarnation() })
 	return n
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // If the application has a join or a leave hook, a session records its members. The owner compares them with the
@@ -233,7 +233,7 @@ func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.Ap
 	r := &request{
 		work: memberChanges{{Member: &wire.Member{Id: m.Id, Identity: m.Identity}, Delete: !m.Joining}}, lane: l, policy: &joinPolicy,
 		origin: handler.FromJoin, method: "OnJoin", seq: m.Cause, event: &event{member: handler.MemberOf(m)},
-		again: m.Set < s.act.first, old: s.act.guard.precedesIndex(m.Set >> store.PositionBits), causedBy: wire.UserKey(m.Identity),
+		again: m.Set < s.act.first, old: s.act.guard.precedesIndex(m.Set >> state.PositionBits), causedBy: wire.UserKey(m.Identity),
 	}
 	if !m.Joining {
 		r.origin, r.method = handler.FromLeave, "OnLeave"

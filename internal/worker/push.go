@@ -2,7 +2,7 @@ package worker
 
 import (
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Package push decides which frames each client gets. This file says when, and reads old pushes from the local replica.
@@ -45,13 +45,13 @@ type pastPushes struct{ s *session }
 
 func (h pastPushes) After(seq uint64, maxBytes int) (pushes []*wire.Push, lags bool) {
 	s := h.s
-	s.w.cfg.View(func(st *store.Reader) {
+	s.w.cfg.View(func(st *state.Reader) {
 		if header := st.Header(s.id); header != nil && header.FirstEpoch == s.act.life.FirstEpoch {
 			pushes, _ = st.PushesAfter(s.id, seq, maxBytes)
 		} else {
 			pushes = st.PastPushes(s.act.life.FirstEpoch, seq, maxBytes)
 		}
-		lags = len(pushes) == 0 && st.Index() < s.act.change>>store.PositionBits && seq+1 >= s.act.history.settled
+		lags = len(pushes) == 0 && st.Index() < s.act.change>>state.PositionBits && seq+1 >= s.act.history.settled
 	})
 	return pushes, lags
 }
@@ -65,7 +65,7 @@ func (h pastPushes) sendAfterCatchUp() {
 		return
 	}
 	act.history.running = true
-	index, next := act.change>>store.PositionBits, act.outbox.Last()+1
+	index, next := act.change>>state.PositionBits, act.outbox.Last()+1
 	s.w.spawn(func() {
 		s.w.awaitApplied(index)
 		s.mu.Lock()

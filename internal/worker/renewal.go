@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Each use of a session restarts its TTL. A Write does that by itself. Queries and listeners leave no trace in the log, so
@@ -31,7 +31,7 @@ type renewals struct {
 
 // noteUse restarts the TTL of a session that is being read, if that is necessary. It does not block. It returns the time
 // after which a reader that stays must call it again.
-func (r *renewals) noteUse(sum store.Summary) time.Duration {
+func (r *renewals) noteUse(sum state.Summary) time.Duration {
 	if sum.TTLUS == 0 || sum.TTLUS == wire.TTLNeverUS { // the session is not in this cell, or only a migration can make it expire
 		return renewalSlackMax
 	}
@@ -54,7 +54,7 @@ func (r *renewals) noteUseOf(id string) time.Duration {
 }
 
 // propose proposes a RenewSession, unless another is under way. If it fails, the next use proposes another.
-func (r *renewals) propose(sum store.Summary) {
+func (r *renewals) propose(sum state.Summary) {
 	if _, isPending := r.pending.LoadOrStore(sum.ID, nil); isPending {
 		return
 	}

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -25,13 +24,13 @@ const catchUpTime = time.Second
 
 // appliedIndex returns the last log index that the local replica has applied.
 func (w *Worker) appliedIndex() (index uint64) {
-	w.cfg.View(func(st *store.Reader) { index = st.Index() })
+	w.cfg.View(func(st *state.Reader) { index = st.Index() })
 	return index
 }
 
 // readSummary returns a session as the local replica has it, or the zero value.
-func (w *Worker) readSummary(id string) (sum store.Summary) {
-	w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
+func (w *Worker) readSummary(id string) (sum state.Summary) {
+	w.cfg.View(func(st *state.Reader) { sum, _ = st.Session(id) })
 	return sum
 }
 
@@ -62,7 +61,7 @@ func (w *Worker) awaitBriefly(wait func(context.Context) error) bool {
 
 // viewReplica returns a view of the local replica, which the caller closes. Reading it holds no lock.
 func (w *Worker) viewReplica() (view state.View) {
-	w.cfg.View(func(st *store.Reader) { view = st.View() })
+	w.cfg.View(func(st *state.Reader) { view = st.View() })
 	return view
 }
 
@@ -70,7 +69,7 @@ func (w *Worker) viewReplica() (view state.View) {
 // a result leaves out. A command that returns the session changes only its header. So the index of the session's
 // previous change is enough, and the replica has usually applied that already.
 func baseIndex(res *wire.Result) uint64 {
-	return cmp.Or(res.GetBefore(), res.GetRow().GetChange()) >> store.PositionBits
+	return cmp.Or(res.GetBefore(), res.GetRow().GetChange()) >> state.PositionBits
 }
 
 // needsReplica reports whether an activation cannot be built from a result alone. That is so if the result has only the
@@ -91,7 +90,7 @@ func (w *Worker) completeRow(res *wire.Result) (*wire.Result, error) {
 	defer replica.Close()
 	switch view := replica.Session(res.Row.GetId()); {
 	case view == nil || view.Epoch > res.Row.GetEpoch():
-		w.cfg.View(func(st *store.Reader) {
+		w.cfg.View(func(st *state.Reader) {
 			res.Code = cmp.Or(st.Location(res.Row.GetId()).GetGone(), wire.Code_STALE_EPOCH)
 		})
 		res.Row = nil

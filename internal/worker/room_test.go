@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // pushes sends the client's nth message to its session, and waits until it is committed.
@@ -87,7 +87,7 @@ func TestRoomAcknowledges(t *testing.T) {
 
 // entries returns how many entries the log has.
 func (w *world) entries() (n uint64) {
-	w.log.View(func(st *store.Reader) { n = st.Index() })
+	w.log.View(func(st *state.Reader) { n = st.Index() })
 	return n
 }
 

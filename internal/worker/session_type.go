@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A session's type decides how long the session lives, whoever opens it. The node that proposes the Open puts the type's
@@ -38,7 +38,7 @@ func (w *Worker) applyType(o *wire.OpenSession) error {
 // isTypeAway reports whether a session does not exist, and its type is that of an app which no worker of the cell has at
 // present. The session would get its opener's TTL, and might expire before its type had a say.
 func (w *Worker) isTypeAway(session string) (isAway bool) {
-	w.cfg.View(func(st *store.Reader) {
+	w.cfg.View(func(st *state.Reader) {
 		hasApp := func(row *wire.WorkerRow) bool { return row.HasApp(session) }
 		isAway = st.Header(session) == nil && st.HasHadApp(session) && !slices.ContainsFunc(st.Workers(), hasApp)
 	})
@@ -58,7 +58,7 @@ func (w *Worker) RefusesClose(session string, isNew bool, g *wire.Grant, p wire.
 	if t := w.app.TypeOf(session); g.GetLogin() != nil || t.IsKnown || t.OfApp && !isNew {
 		return true
 	}
-	w.cfg.View(func(st *store.Reader) { hasType = st.HasHadType(session) })
+	w.cfg.View(func(st *state.Reader) { hasType = st.HasHadType(session) })
 	return hasType
 }
 

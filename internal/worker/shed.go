@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/overload"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Bottleneck is something that calls wait for.
@@ -159,7 +159,7 @@ func (s *session) shedRequest(q *queue, r *request, d demand) bool {
 // shedCalls decides which calls of a node's list are refused. If it returns an error, that is the refusal of the first
 // call, and the list must not be queued. Any other refusal is committed as its call's reply, which restarts the
 // session's TTL. A call that the node has sent before was admitted then.
-func (w *Worker) shedCalls(sum store.Summary, calls []*request) error {
+func (w *Worker) shedCalls(sum state.Summary, calls []*request) error {
 	for i, r := range calls {
 		if r.external == nil || r.resent {
 			continue
@@ -174,6 +174,6 @@ func (w *Worker) shedCalls(sum store.Summary, calls []*request) error {
 }
 
 // needsRenewal reports whether a noticeable part of a session's TTL has passed.
-func (w *Worker) needsRenewal(sum store.Summary) bool {
+func (w *Worker) needsRenewal(sum state.Summary) bool {
 	return sum.ExpiresUS != 0 && sum.ExpiresUS < w.cfg.LogTime()+sum.TTLUS-sum.TTLUS/ttlSlackDivisor
 }

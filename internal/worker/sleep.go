@@ -9,7 +9,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -88,7 +87,7 @@ func (z *sleeper) run() {
 		every := max(sleepAfter/sleepChecks, sleepCheckMin)
 		pause = min(every, sleepCheckMax)
 		now := cfg.Clock.Now()
-		cfg.View(func(st *store.Reader) { z.marks = append(z.marks, positionMark{now, st.Position()}) })
+		cfg.View(func(st *state.Reader) { z.marks = append(z.marks, positionMark{now, st.Position()}) })
 		for len(z.marks) > 1 && z.marks[1].at <= now-sleepAfter {
 			z.marks = z.marks[1:]
 		}
@@ -107,8 +106,8 @@ func (z *sleeper) sweep(idleSince uint64, after time.Duration) {
 	var idle []*wire.PlannedMove
 	for cursor, more := "", true; more; {
 		var ids []string
-		w.cfg.View(func(st *store.Reader) {
-			ids = st.SessionIDsOf(state.OwnerOf(self), store.Page{After: cursor, Limit: sleepHeadersMax})
+		w.cfg.View(func(st *state.Reader) {
+			ids = st.SessionIDsOf(state.OwnerOf(self), state.Page{After: cursor, Limit: sleepHeadersMax})
 		})
 		if more = len(ids) == sleepHeadersMax; more {
 			cursor = ids[len(ids)-1]
@@ -134,7 +133,7 @@ func (z *sleeper) appendIdle(idle []*wire.PlannedMove, ids []string, idleSince, 
 			inactive = append(inactive, id)
 		}
 	}
-	z.w.cfg.View(func(st *store.Reader) {
+	z.w.cfg.View(func(st *state.Reader) {
 		for _, id := range inactive {
 			if s := st.Header(id); s != nil && s.MaySleep(idleSince, untilUS) {
 				idle = append(idle, &wire.PlannedMove{Session: id, Epoch: s.Epoch})

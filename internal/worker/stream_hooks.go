@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire/topic"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/streams"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // streamEvent holds the inputs of a stream's hook. One of its fields is set.
@@ -149,7 +149,7 @@ func (u streamUpkeep) run(b *batch, _ *request) (*wire.Write, error) {
 	}
 	mayPark := false
 	if u.Park {
-		b.s.w.cfg.View(func(st *store.Reader) { mayPark = st.MayParkStream(b.s.id, u.Identity) })
+		b.s.w.cfg.View(func(st *state.Reader) { mayPark = st.MayParkStream(b.s.id, u.Identity) })
 	}
 	w, err := b.writeWithoutHandler(func(tx *handler.Tx) error {
 		switch {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -344,7 +344,7 @@ func TestTransferOfAnotherCapture(t *testing.T) {
 func TestSealRotatedInMidTransfer(t *testing.T) {
 	rotate := func(w *world, name string, generations ...uint64) {
 		w.seals[name].set(generations...)
-		w.workers[name].Observe([]store.Event{{Kind: store.EventKeys}})
+		w.workers[name].Observe([]state.Event{{Kind: state.EventKeys}})
 	}
 	t.Run("the target is ahead", inBubble(func(t *testing.T) {
 		w, app, _, warm, mv, live := large(t)

@@ -8,7 +8,6 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/live"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -75,7 +74,7 @@ func (u *wakeups) poll(every time.Duration) {
 		}
 		var due, lost, mail []string
 		self, from, until := w.selfAsOwner(), uint64(state.DueAlwaysUS+1), w.cfg.LogTime()+microseconds(alarmAhead)
-		w.cfg.View(func(st *store.Reader) {
+		w.cfg.View(func(st *state.Reader) {
 			switch {
 			case sweep:
 				from, mail, lost = 0, st.SessionsWithMessages(self), st.LostTasks(self)
@@ -151,7 +150,7 @@ func (u *wakeups) activateSessions(ids []string) {
 // wakeForMessages wakes a session if this worker owns it and a message waits for it.
 func (u *wakeups) wakeForMessages(id string) {
 	var waiting bool
-	u.w.cfg.View(func(st *store.Reader) { waiting = st.HasMessages(u.w.selfAsOwner(), id) })
+	u.w.cfg.View(func(st *state.Reader) { waiting = st.HasMessages(u.w.selfAsOwner(), id) })
 	if waiting {
 		u.wakeSession(id, func(s *session) bool {
 			known := s.inbox.pending
@@ -239,7 +238,7 @@ func (s *session) hasAlarmDueSoon() bool {
 		return true
 	}
 	behind := false
-	s.w.cfg.View(func(st *store.Reader) {
+	s.w.cfg.View(func(st *state.Reader) {
 		sum, ok := st.Session(s.id)
 		behind = ok && sum.Change < s.act.change && sum.DueUS != 0 && sum.DueUS <= soon
 	})
@@ -248,7 +247,7 @@ func (s *session) hasAlarmDueSoon() bool {
 
 // activateOp returns the operation that activates a session of this worker
 // without attaching a client.
-func activateOp(sum store.Summary) op {
+func activateOp(sum state.Summary) op {
 	return op{
 		build: func(s *session) []*wire.Command {
 			if s.act != nil {

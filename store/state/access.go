@@ -53,3 +53,17 @@ func CheckAccess(st AccessState, session string, a Access) wire.Code {
 	}
 	return wire.Code_OK
 }
+
+// CheckGrant returns OK if the access to a session that a client was granted, g, is still valid. Otherwise it returns
+// the code of CheckAccess, such as REVOKED or BAD_SECRET. Set mayBeNewer if g may have been granted on a later
+// state than st, so that a secret which st does not know yet is not refused.
+func CheckGrant(st AccessState, session string, g *wire.Grant, mayBeNewer bool) wire.Code {
+	return CheckAccess(st, session, Access{
+		Identity:      g.GetIdentity(),
+		IssuedUS:      g.GetIssuedUs(),
+		FirstEpoch:    g.GetFirstEpoch(),
+		SecretVersion: g.GetSecretVersion(),
+		MayBeNewer:    mayBeNewer,
+		Login:         g.GetLogin(),
+	})
+}

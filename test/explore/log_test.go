@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	replicated "github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/store/storetest"
 )
 
@@ -19,17 +20,17 @@ import (
 type pos = uint8
 
 func posOf(p uint64) pos {
-	if p&(1<<store.PositionBits-1) > 1 || p>>store.PositionBits > 127 {
+	if p&(1<<replicated.PositionBits-1) > 1 || p>>replicated.PositionBits > 127 {
 		panic("explore: a position that pos cannot express")
 	}
-	return pos(p>>store.PositionBits<<1 | p&1)
+	return pos(p>>replicated.PositionBits<<1 | p&1)
 }
 
 func (b *book) position(p pos) uint64 {
 	if p == 0 {
 		return 0
 	}
-	return uint64(p>>1)<<store.PositionBits | uint64(p&1)
+	return uint64(p>>1)<<replicated.PositionBits | uint64(p&1)
 }
 
 type kind uint8

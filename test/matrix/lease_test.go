@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // leases are both sides of a process's leases: its worker's, and its server's
@@ -77,7 +77,7 @@ func (p *process) grant(worker string, r lease.Renewal) lease.Grant {
 	defer p.leases.mu.Unlock()
 	now := p.w.now()
 	facts := lease.Facts{CaughtUp: true}
-	p.view(func(st *store.Reader) {
+	p.view(func(st *state.Reader) {
 		row := st.Worker(worker)
 		fenced := row.GetState() == wire.WorkerState_WORKER_STATE_FENCED
 		facts.Current = row.GetIncarnation() == r.Incarnation && !fenced

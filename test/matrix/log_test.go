@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -68,7 +68,7 @@ func newReplog(w *world) *replog {
 	l := &replog{w: w, lostAt: -1, unaware: map[string]bool{}}
 	l.Log = memlog.New(memlog.Config{
 		Stamp:    func() (uint64, int64) { return l.committing.stamp(w.now()), time.Now().UnixMicro() },
-		OnCommit: func(cmds []*wire.Command, res []*wire.Result, st *store.Reader) { w.facts.note(w.now(), cmds, res, st) },
+		OnCommit: func(cmds []*wire.Command, res []*wire.Result, st *state.Reader) { w.facts.note(w.now(), cmds, res, st) },
 	})
 	return l
 }
@@ -188,7 +188,7 @@ func (l *replog) crown(id string) {
 
 	p.replica.Sync()
 	r := &leaderTerm{at: w.now()}
-	p.view(func(st *store.Reader) { r.baseUS = st.TimeUS() })
+	p.view(func(st *state.Reader) { r.baseUS = st.TimeUS() })
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancel(p.ctx)
 	if l.Index() == 0 {
@@ -390,7 +390,7 @@ func newFacts(t *testing.T) *facts {
 }
 
 // note looks at the state after one entry.
-func (f *facts) note(now time.Duration, cmds []*wire.Command, res []*wire.Result, st *store.Reader) {
+func (f *facts) note(now time.Duration, cmds []*wire.Command, res []*wire.Result, st *state.Reader) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i, c := range cmds {

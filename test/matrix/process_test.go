@@ -18,7 +18,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var (
@@ -45,7 +45,7 @@ type process struct {
 	leases leases
 
 	evMu   sync.Mutex
-	events [][]store.Event
+	events [][]state.Event
 	evWake chan struct{}
 
 	// term is this process's leadership as it knows of it: it may be the last
@@ -134,7 +134,7 @@ func (c clock) AfterFunc(d time.Duration, f func()) env.Timer {
 	})
 }
 
-func (p *process) view(fn func(*store.Reader)) { p.replica.View(fn) }
+func (p *process) view(fn func(*state.Reader)) { p.replica.View(fn) }
 
 // nowUS is log time, as the leader reckons it.
 func (p *process) nowUS() (us uint64) {
@@ -144,12 +144,12 @@ func (p *process) nowUS() (us uint64) {
 	if r != nil {
 		return r.stamp(p.w.now())
 	}
-	p.view(func(st *store.Reader) { us = st.TimeUS() })
+	p.view(func(st *state.Reader) { us = st.TimeUS() })
 	return us
 }
 
 // queueEvents keeps events for eventLoop, because the process may be paused.
-func (p *process) queueEvents(events []store.Event) {
+func (p *process) queueEvents(events []state.Event) {
 	if len(events) == 0 {
 		return
 	}
@@ -210,7 +210,7 @@ func (p *process) registerLoop() {
 		return
 	}
 	var last uint64
-	p.view(func(st *store.Reader) { last = st.Worker(p.id).GetIncarnation() })
+	p.view(func(st *state.Reader) { last = st.Worker(p.id).GetIncarnation() })
 	for {
 		res, err := p.register(last)
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // scene is a cell as it is played.
@@ -247,7 +247,7 @@ func (s *scene) settle() {
 		if p == nil {
 			return false
 		}
-		p.view(func(st *store.Reader) { open, lost = len(st.ActiveMigrations()), st.Counts().Ownerless })
+		p.view(func(st *state.Reader) { open, lost = len(st.ActiveMigrations()), st.Counts().Ownerless })
 		return open == 0 && lost == 0
 	})
 }
@@ -257,7 +257,7 @@ func (s *scene) sessionEnds() bool { return s.c.who == "session" }
 
 // gone reports whether it did.
 func (s *scene) gone() (gone bool) {
-	s.w.leaderProc().view(func(st *store.Reader) { _, found := st.Session(sessionID); gone = !found })
+	s.w.leaderProc().view(func(st *state.Reader) { _, found := st.Session(sessionID); gone = !found })
 	return gone
 }
 
@@ -278,7 +278,7 @@ func (s *scene) servesAgain() {
 func (s *scene) movesAgain() {
 	var owner string
 	p := s.w.leaderProc()
-	p.view(func(st *store.Reader) { owner = st.Row(sessionID).GetOwner().GetWorker() })
+	p.view(func(st *state.Reader) { owner = st.Row(sessionID).GetOwner().GetWorker() })
 	to := nodeNames[(slices.Index(nodeNames, owner)+1)%len(nodeNames)]
 	ctx, cancel := context.WithTimeout(p.ctx, moveTime)
 	defer cancel()
@@ -308,13 +308,13 @@ func (s *scene) verdict() {
 		}
 	}
 	var final int
-	s.w.leaderProc().view(func(st *store.Reader) { final = counter(st) })
+	s.w.leaderProc().view(func(st *state.Reader) { final = counter(st) })
 	if final < acked || final > issued || exact && final != issued {
 		s.t.Errorf("the counter is %d after %d calls of which %d were acknowledged", final, issued, acked)
 	}
 }
 
-func counter(st *store.Reader) (n int) {
+func counter(st *state.Reader) (n int) {
 	for _, c := range st.Row(sessionID).GetState() {
 		for _, digit := range c.GetValue() {
 			n = n*10 + int(digit-'0')
@@ -434,7 +434,7 @@ func (s *scene) checkReplicas() {
 	defer s.w.log.mu.Unlock()
 	hashes := map[uint64]bool{}
 	for _, p := range s.running() {
-		p.view(func(st *store.Reader) { hashes[st.Hash()] = true })
+		p.view(func(st *state.Reader) { hashes[st.Hash()] = true })
 	}
 	if len(hashes) != 1 {
 		s.t.Errorf("the replicas differ: %v", hashes)

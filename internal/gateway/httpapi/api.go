@@ -22,7 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/internal/worker/login"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Prefix begins all paths of the API.
@@ -105,7 +105,7 @@ func New(cfg Config) *API {
 }
 
 // Observe wakes the streams whose access events may have ended. It does not block.
-func (a *API) Observe(events []store.Event) { a.streams.observe(events) }
+func (a *API) Observe(events []state.Event) { a.streams.observe(events) }
 
 // Run ends the streams whenever the node has lost contact with its cluster. It returns when ctx ends.
 func (a *API) Run(ctx context.Context) {

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // access is what the sender of a request has proved.
@@ -70,7 +70,7 @@ func (c *access) bindTab(secret []byte) {
 
 // checkAccess returns an error if the caller has lost its access to a session, or if there is no
 // such session.
-func (c *access) checkAccess(st state, session string) error {
+func (c *access) checkAccess(st replica, session string) error {
 	for _, t := range [...]*wire.APIToken{c.token, c.issuer} {
 		if t != nil && st.APITokenByHash(t.GetHash()) == nil {
 			return errTokenRevoked
@@ -82,7 +82,7 @@ func (c *access) checkAccess(st state, session string) error {
 	if c.grant == nil {
 		return nil
 	}
-	switch code := store.CheckGrant(st, session, c.grant, false); code {
+	switch code := state.CheckGrant(st, session, c.grant, false); code {
 	case wire.Code_OK:
 		return nil
 	case wire.Code_SESSION_CLOSED:
@@ -155,7 +155,7 @@ const (
 
 // confirm runs check on a state that may lag. If check fails, it catches up with the log and runs check
 // again, so that a node that lags refuses no valid credentials. A refusal costs no log entry.
-func (a authenticator) confirm(ctx context.Context, of subject, check func(state) error) error {
+func (a authenticator) confirm(ctx context.Context, of subject, check func(replica) error) error {
 	if a.runCheck(ctx, of, mayLag, check) == nil {
 		return nil
 	}
@@ -163,19 +163,19 @@ func (a authenticator) confirm(ctx context.Context, of subject, check func(state
 }
 
 // checkCurrent runs check on a state that has all entries that were committed before the call.
-func (a authenticator) checkCurrent(ctx context.Context, of subject, check func(state) error) error {
+func (a authenticator) checkCurrent(ctx context.Context, of subject, check func(replica) error) error {
 	return a.runCheck(ctx, of, current, check)
 }
 
 // runCheck runs check on the local state, or on a foreignState if another cell answers for the session.
-func (a authenticator) runCheck(ctx context.Context, of subject, need freshness, check func(state) error) (err error) {
+func (a authenticator) runCheck(ctx context.Context, of subject, need freshness, check func(replica) error) (err error) {
 	if need != mayLag {
 		if err := a.cfg.Views.local.catchUp(ctx, need == passive); err != nil {
 			return err
 		}
 	}
 	views, here := a.cfg.Views, false
-	views.local.View(func(st *store.Reader) {
+	views.local.View(func(st *state.Reader) {
 		if here = of.session == "" || answersFor(st, of.session); here {
 			err = check(st)
 		}
@@ -192,20 +192,20 @@ func (a authenticator) runCheck(ctx context.Context, of subject, need freshness,
 		&wire.SessionViewReq{Session: of.session, Identity: of.identity, Current: need != mayLag, Passive: need == passive},
 	)
 	if err == nil {
-		views.local.View(func(st *store.Reader) { err = check(foreignState{st, view}) })
+		views.local.View(func(st *state.Reader) { err = check(foreignState{st, view}) })
 	}
 	return err
 }
 
 // answersFor reports whether st has a session, or may say that it does not exist.
-func answersFor(st *store.Reader, session string) bool {
+func answersFor(st *state.Reader, session string) bool {
 	_, here := st.Cells().CellOf(session)
 	return here
 }
 
 func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Request) (c access, err error) {
 	hash := wire.HashAPIToken(q.bearer)
-	find := func(st state) error {
+	find := func(st replica) error {
 		if c.token = st.APITokenByHash(hash); c.token == nil {
 			return errUnknownToken
 		}
@@ -243,7 +243,7 @@ func (a authenticator) checkTokenAgain(ctx context.Context, token *wire.APIToken
 	if err := a.cfg.Views.local.Confirm(ctx); err != nil {
 		return err
 	}
-	return a.runCheck(ctx, subject{}, mayLag, func(st state) error {
+	return a.runCheck(ctx, subject{}, mayLag, func(st replica) error {
 		if st.APITokenByHash(token.GetHash()) == nil {
 			return errUnknownToken
 		}
@@ -283,7 +283,7 @@ func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Requ
 	g := admission.Grant
 	g.Requested, c.grant, c.secretHash = requested, g, wire.HashSecret(t.Secret)
 	of := subject{q.session, g.GetIdentity()}
-	check := func(st state) error {
+	check := func(st replica) error {
 		loc := st.Location(q.session)
 		if loc.GetFound() && !secretMatches(t.Secret, loc) {
 			return errBadSecret

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func errNotCovered(t *wire.APIToken) error {
@@ -20,7 +20,7 @@ func (x *exchange) checkBackend() error {
 	if x.who.token == nil {
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this request needs the API token of a back end")
 	}
-	return x.api.auth.runCheck(x.ctx, subject{}, passive, func(st state) error {
+	return x.api.auth.runCheck(x.ctx, subject{}, passive, func(st replica) error {
 		if st.APITokenByHash(x.who.token.GetHash()) == nil {
 			return errTokenRevoked
 		}
@@ -73,7 +73,7 @@ func (x *exchange) serveRevoke() error {
 		return err
 	}
 	var isFull bool
-	x.api.cfg.Views.local.View(func(st *store.Reader) { isFull = st.RevocationCount() >= backendRevocationsMax })
+	x.api.cfg.Views.local.View(func(st *state.Reader) { isFull = st.RevocationCount() >= backendRevocationsMax })
 	switch {
 	case o.Identity == "":
 		return wire.Errorf(wire.Code_BAD_REQUEST, `name the user in the body: {"identity": "…"}`)

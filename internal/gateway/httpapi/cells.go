@@ -6,7 +6,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/baton-cluster/baton/internal/node/admission"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // foreignCell keeps the requests for the sessions of another cell from delaying other requests when that
@@ -32,7 +32,7 @@ func (cs *foreignCells) find(session string) *foreignCell {
 		return nil
 	}
 	var id, own uint32
-	cs.views.local.View(func(st *store.Reader) {
+	cs.views.local.View(func(st *state.Reader) {
 		id, _ = st.Cells().CellOf(session)
 		own = st.Cells().ID()
 	})

@@ -4,14 +4,14 @@ import (
 	"net/http"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // serveClose checks the caller's access on a current state, because the owner does not.
 func (x *exchange) serveClose() error {
 	var life wire.Life
-	var session store.Summary
-	err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st state) error {
+	var session state.Summary
+	err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st replica) error {
 		life = st.Location(x.session).Life()
 		session, _ = st.Session(x.session)
 		return x.who.checkAccess(st, x.session)

@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // firstReadBytes is the initial buffer for a body. It doubles as the bytes arrive, so a body that is only announced
@@ -54,7 +54,7 @@ func (x *exchange) serve() (err error) {
 		}
 		return err
 	}
-	x.api.cfg.Views.local.View(func(st *store.Reader) { err = st.Cells().CheckServing() })
+	x.api.cfg.Views.local.View(func(st *state.Reader) { err = st.Cells().CheckServing() })
 	if err != nil {
 		x.paceUnauthenticated()
 		x.w.Header().Set("Retry-After", "1")

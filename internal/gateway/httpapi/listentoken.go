@@ -41,7 +41,7 @@ func (x *exchange) serveListenToken() error {
 		}
 	}
 	err := x.withSession(func() error {
-		return x.api.auth.checkCurrent(x.ctx, x.subject(), func(st state) error {
+		return x.api.auth.checkCurrent(x.ctx, x.subject(), func(st replica) error {
 			loc := st.Location(x.session)
 			g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
 			if s, _ := st.Session(x.session); x.who.token != nil && !s.Shared {
@@ -96,7 +96,7 @@ func (a authenticator) checkListenToken(ctx context.Context, session, text, remo
 		return c, errBadListenToken
 	}
 	if issuer != "" {
-		err = a.confirm(ctx, subject{}, func(st state) error {
+		err = a.confirm(ctx, subject{}, func(st replica) error {
 			if c.issuer = st.APITokenByName(issuer); c.issuer == nil {
 				return errBadListenToken
 			}
@@ -112,5 +112,5 @@ func (a authenticator) checkListenToken(ctx context.Context, session, text, remo
 		return c, errListenExpired
 	}
 	c.grant.Address, c.permission, c.listens = admission.Address(remote), mayListen, true
-	return c, a.confirm(ctx, subject{session, c.grant.GetIdentity()}, func(st state) error { return c.checkAccess(st, session) })
+	return c, a.confirm(ctx, subject{session, c.grant.GetIdentity()}, func(st replica) error { return c.checkAccess(st, session) })
 }

@@ -46,7 +46,7 @@ func (a authenticator) checkLogin(ctx context.Context, q *request, r *http.Reque
 	}
 	c = access{grant: g, secretHash: loginSecretHash, permission: worker.PermissionOf(g, "")}
 	q.known, q.open = loc.Life(), false
-	return c, a.confirm(ctx, subject{q.session, g.GetIdentity()}, func(st state) error { return c.checkAccess(st, q.session) })
+	return c, a.confirm(ctx, subject{q.session, g.GetIdentity()}, func(st replica) error { return c.checkAccess(st, q.session) })
 }
 
 // checkLister returns an error unless a grant names a user who may list their sessions.
@@ -54,7 +54,7 @@ func (a authenticator) checkLister(ctx context.Context, g *wire.Grant) error {
 	if g.GetIdentity() == "" {
 		return wire.Errorf(wire.Code_NOT_AUTHORISED, "a list of sessions needs an API token, or credentials that name their user")
 	}
-	return a.runCheck(ctx, subject{}, passive, func(st state) error {
+	return a.runCheck(ctx, subject{}, passive, func(st replica) error {
 		if st.Revoked("", g.GetIdentity(), g.GetIssuedUs()) {
 			return errRevoked
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -52,7 +52,7 @@ func (x *exchange) servePushes() error {
 	ctx, cancel := context.WithTimeout(x.ctx, connectTime)
 	defer cancel()
 	// The state must be current, because the client may come from a node that was ahead of this node.
-	err := x.api.auth.checkCurrent(ctx, x.subject(), func(st state) error {
+	err := x.api.auth.checkCurrent(ctx, x.subject(), func(st replica) error {
 		_, next := st.PushesAfter(x.session, math.MaxInt64, 0)
 		p.last = wire.PushCursor{Life: st.Location(x.session).Life(), Seq: max(next, 1) - 1}
 		if f, ok := st.(foreignState); ok {
@@ -193,8 +193,8 @@ func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 	var pushes []*wire.Push
 	var next uint64
 	accessChanged := p.accessChanged.Swap(false)
-	p.x.api.cfg.Views.local.View(func(local *store.Reader) {
-		var st state = local
+	p.x.api.cfg.Views.local.View(func(local *state.Reader) {
+		var st replica = local
 		if view != nil {
 			st = foreignState{local, view}
 		} else if !answersFor(local, p.session) {

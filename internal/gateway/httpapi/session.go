@@ -120,7 +120,7 @@ func (x *exchange) openSession(o backend.SessionOptions, opener *ingress.Admissi
 	}
 	body := openedBody{ID: x.session}
 	if o.Secret != nil {
-		if err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st state) error {
+		if err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st replica) error {
 			if secretMatches(o.Secret, st.Location(x.session)) {
 				body.Ticket = ticket{x.session, o.Secret}.String()
 			}

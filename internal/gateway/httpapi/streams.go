@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -68,7 +68,7 @@ func (ss *streams) remove(s *stream) {
 	}
 }
 
-func (ss *streams) observe(events []store.Event) {
+func (ss *streams) observe(events []state.Event) {
 	if len(events) == 0 {
 		return
 	}
@@ -76,13 +76,13 @@ func (ss *streams) observe(events []store.Event) {
 	defer ss.mu.Unlock()
 	for _, e := range events {
 		switch e.Kind {
-		case store.EventAccess:
+		case state.EventAccess:
 			if e.Session != "" {
 				wakeStreams(ss.bySession[e.Session], "")
 			} else if ss.byIdentity[e.Identity] > 0 {
 				ss.wakeAllLocked(e.Identity)
 			}
-		case store.EventAPITokens, store.EventRestored:
+		case state.EventAPITokens, state.EventRestored:
 			ss.wakeAllLocked("")
 		}
 	}

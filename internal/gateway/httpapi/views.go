@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -26,12 +26,12 @@ const (
 
 var methodView = peer.Method[*wire.SessionViewReq, *wire.SessionView]{Name: "cell.view", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
 
-// state is the subset of store.Store that the API reads.
-type state interface {
+// replica is the subset of state.Reader that the API reads.
+type replica interface {
 	APITokenByHash(hash []byte) *wire.APIToken
 	APITokenByName(name string) *wire.APIToken
 	Location(session string) *wire.Location
-	Session(id string) (store.Summary, bool)
+	Session(id string) (state.Summary, bool)
 	Revoked(session, identity string, issuedUS int64) bool
 	PushesAfter(session string, after uint64, maxBytes int) (pushes []*wire.Push, next uint64)
 	PastPushes(firstEpoch, after uint64, maxBytes int) []*wire.Push
@@ -40,14 +40,14 @@ type state interface {
 // foreignState is the state for a session of another cell. API tokens and the revocations of whole
 // identities are local, because each cell has a copy. All else comes from the view, whatever the arguments.
 type foreignState struct {
-	*store.Reader
+	*state.Reader
 	view *wire.SessionView
 }
 
 func (f foreignState) Location(string) *wire.Location { return f.view.GetLocation() }
 
-func (f foreignState) Session(string) (store.Summary, bool) {
-	return store.Summary{
+func (f foreignState) Session(string) (state.Summary, bool) {
+	return state.Summary{
 			Shared:   f.view.GetShared(),
 			Identity: f.view.GetIdentity(),
 			IsNew:    f.view.GetIsNew(),
@@ -74,7 +74,7 @@ func appliesTo(v *wire.Revocation, identity string) bool {
 
 // Replica is this node's copy of its cell's state. All fields are required.
 type Replica struct {
-	View func(func(*store.Reader))
+	View func(func(*state.Reader))
 	// WatchSession is fsm.FSM.WatchSession.
 	WatchSession func(id string) (changed <-chan struct{}, stop func())
 	// CatchUp returns when View shows all entries that were committed before the call.
@@ -111,21 +111,21 @@ type Views struct {
 }
 
 // NewViews returns Views. It calls subscribe, which is fsm.FSM.Subscribe, once.
-func NewViews(local Replica, client *cells.Client, subscribe func(func(uint64, []store.Event))) *Views {
+func NewViews(local Replica, client *cells.Client, subscribe func(func(uint64, []state.Event))) *Views {
 	v := &Views{local: local, cells: client}
 	subscribe(v.observe)
-	local.View(func(st *store.Reader) { v.loaded.Store(st.Index()) })
+	local.View(func(st *state.Reader) { v.loaded.Store(st.Index()) })
 	return v
 }
 
 // RegisterPeerCalls serves the requests of other cells.
 func (v *Views) RegisterPeerCalls(s *peer.Services) { methodView.Register(s, v.serve) }
 
-func (v *Views) observe(index uint64, events []store.Event) {
+func (v *Views) observe(index uint64, events []state.Event) {
 	for _, e := range events {
-		if e.Kind == store.EventAccess && e.Session != "" {
+		if e.Kind == state.EventAccess && e.Session != "" {
 			v.accessChanges[wire.SlotOf(e.Session)].Store(index)
-		} else if e.Kind == store.EventRestored {
+		} else if e.Kind == state.EventRestored {
 			v.loaded.Store(index)
 		}
 	}
@@ -234,7 +234,7 @@ func differsFromPoll(view *wire.SessionView, poll *wire.SessionPoll) bool {
 
 func (v *Views) buildView(req *wire.SessionViewReq) *wire.SessionView {
 	view, id, poll := &wire.SessionView{}, req.GetSession(), req.GetPoll()
-	v.local.View(func(st *store.Reader) {
+	v.local.View(func(st *state.Reader) {
 		loc := st.Location(id)
 		view.Location, view.Index = loc, st.Index()
 		switch {
@@ -263,7 +263,7 @@ func (v *Views) buildView(req *wire.SessionViewReq) *wire.SessionView {
 
 // addLastPushes adds the pushes of a polled session that has ended. Its secret and revocations have ended with
 // it. So if they may have changed since the poll's last view, the sender gets a gap instead of the pushes (P7).
-func (v *Views) addLastPushes(view *wire.SessionView, st *store.Reader, req *wire.SessionViewReq) {
+func (v *Views) addLastPushes(view *wire.SessionView, st *state.Reader, req *wire.SessionViewReq) {
 	poll := req.GetPoll()
 	pushes := st.PastPushes(poll.GetFirstEpoch(), poll.GetAfter(), math.MaxInt)
 	if len(pushes) > 0 {
@@ -276,7 +276,7 @@ func (v *Views) addLastPushes(view *wire.SessionView, st *store.Reader, req *wir
 
 // readAccess returns a session's revocations, and their digest for wire.SessionView. The digest is the same in
 // all cells.
-func readAccess(st *store.Reader, id string, loc *wire.Location) (digest uint64, revocations []*wire.Revocation) {
+func readAccess(st *state.Reader, id string, loc *wire.Location) (digest uint64, revocations []*wire.Revocation) {
 	revocations = st.SessionRevocations(id)
 	b := binary.AppendUvarint(binary.AppendUvarint(nil, loc.GetSecretVersion()), loc.GetExpulsions().GetCount())
 	for _, r := range revocations {

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/keyread"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // KeySpaceConfig holds the dependencies of a KeySpace.
@@ -32,7 +32,7 @@ func (k *KeySpace) Read(q *wire.KeyQuery) (a *wire.KeyAnswer) {
 			return nil
 		}
 	}
-	k.cfg.Cluster.Keyspace().ReadIfLeased(func(s *store.Reader, clock uint64) { a = s.QueryKeys(q, clock) })
+	k.cfg.Cluster.Keyspace().ReadIfLeased(func(s *state.Reader, clock uint64) { a = s.QueryKeys(q, clock) })
 	return a
 }
 
@@ -41,7 +41,7 @@ func (k *KeySpace) Get(key []byte) (value string, ok bool) {
 	if k.cfg.Cluster.Keyspace().HasPendingWrite(key) {
 		return "", false
 	}
-	k.cfg.Cluster.Keyspace().ReadIfLeased(func(s *store.Reader, clock uint64) { value, ok = s.GetKey(key, clock) })
+	k.cfg.Cluster.Keyspace().ReadIfLeased(func(s *state.Reader, clock uint64) { value, ok = s.GetKey(key, clock) })
 	return value, ok
 }
 
@@ -82,7 +82,7 @@ func (k *KeySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
 func (k *KeySpace) changesNothing(q *wire.KeyQuery) bool {
 	var a *wire.KeyAnswer
 	clock := k.cfg.Cluster.LogTimeUS()
-	k.cfg.Cluster.FSM().View(func(s *store.Reader) { a = s.QueryKeys(q, clock) })
+	k.cfg.Cluster.FSM().View(func(s *state.Reader) { a = s.QueryKeys(q, clock) })
 	return a != nil && !mustWrite(a) // nil: a key has expired, and the write must delete it
 }
 
@@ -127,6 +127,6 @@ const contendedUS = 5_000_000
 // Contended implements Config.Contended.
 func (k *KeySpace) Contended(prefix string) (yes bool) {
 	now := k.cfg.Cluster.LogTimeUS()
-	k.cfg.Cluster.FSM().View(func(s *store.Reader) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
+	k.cfg.Cluster.FSM().View(func(s *state.Reader) { yes = s.OthersWrote(prefix, now-min(now, contendedUS)) })
 	return yes
 }

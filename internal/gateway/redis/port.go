@@ -19,7 +19,8 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/keyspace"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -105,7 +106,7 @@ func (p *Port) startOnReplica(config Config) *Server {
 	config.Backend, config.Applied, config.Contended = keys, p.appliedIndex, keys.Contended
 	server := New(config)
 	p.cfg.Cluster.FSM().SubscribeKeys(server.PublishEvents)
-	server.PublishEvents(p.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
+	server.PublishEvents(p.appliedIndex(), []keyspace.Event{{Kind: keyspace.Missed}})
 	p.jobs.Go(func() { p.closeClientsWhileStale(server) })
 	return server
 }
@@ -132,7 +133,7 @@ func (p *Port) closeClientsWhileStale(server *Server) {
 
 // appliedIndex returns the index of the last log entry that this node has applied.
 func (p *Port) appliedIndex() (index uint64) {
-	p.cfg.Cluster.FSM().View(func(st *store.Reader) { index = st.Index() })
+	p.cfg.Cluster.FSM().View(func(st *state.Reader) { index = st.Index() })
 	return index
 }
 
@@ -274,7 +275,7 @@ func gatherSubscribers[Q, A any](p *Port, call peer.Method[Q, A], req Q) map[str
 // listUnfencedWorkers returns the workers that are not fenced, in one list for each cell.
 func (p *Port) listUnfencedWorkers() [][]*wire.WorkerRow {
 	byCell := [][]*wire.WorkerRow{p.cfg.Roster.UnfencedWorkers()}
-	p.cfg.Roster.View(func(st *store.Reader) {
+	p.cfg.Roster.View(func(st *state.Reader) {
 		for _, r := range st.Cells().Others() {
 			byCell = append(byCell, slices.DeleteFunc(slices.Clone(r.GetWorkers()), func(w *wire.WorkerRow) bool {
 				return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED
@@ -305,7 +306,7 @@ func (p *Port) RedirectClients(ctx context.Context) <-chan struct{} {
 // are redirected to an unreachable node.
 func (p *Port) findRedirectTarget(ctx context.Context) string {
 	var others []*wire.WorkerRow
-	p.cfg.Roster.View(func(st *store.Reader) {
+	p.cfg.Roster.View(func(st *state.Reader) {
 		for _, w := range st.Workers() {
 			if w.GetId() != p.cfg.Roster.Self && w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
 				others = append(others, w)

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/internal/worker/muxparts"
 	"github.com/baton-cluster/baton/internal/worker/task"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Config describes a Cluster. All fields but OnCommit are required.
@@ -34,7 +34,7 @@ type Config struct {
 	// Admit stands in for authentication: it returns the grant of a client, given the first frame of its stream.
 	Admit func(first *wire.ClientFrame) *wire.Grant
 	// OnCommit is as in memlog.Config.
-	OnCommit func(cmds []*wire.Command, results []*wire.Result, leader *store.Reader)
+	OnCommit func(cmds []*wire.Command, results []*wire.Result, leader *state.Reader)
 	Logger   *slog.Logger
 }
 
@@ -80,7 +80,7 @@ func New(cfg Config) *Cluster {
 		Fencing:    fencing{c},
 		ExpiryHook: cfg.ExpiryHook,
 	})
-	c.Log.Subscribe(func(events []store.Event) {
+	c.Log.Subscribe(func(events []state.Event) {
 		if len(events) > 0 {
 			c.Director.RequestScan()
 		}

@@ -5,14 +5,14 @@ import (
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // newLog returns the log that stands in for Raft. Each entry but a Tick counts as activity on the clock.
 func (c *Cluster) newLog() *memlog.Log {
 	return memlog.New(memlog.Config{
 		Stamp: func() (uint64, int64) { return c.Clock.LogTimeUS(), c.Clock.Wall().UnixMicro() },
-		OnCommit: func(cmds []*wire.Command, results []*wire.Result, leader *store.Reader) {
+		OnCommit: func(cmds []*wire.Command, results []*wire.Result, leader *state.Reader) {
 			if cmds[0].GetTick() == nil {
 				c.Clock.noteActivity()
 			}
@@ -35,13 +35,13 @@ func (c *Cluster) Commit(cmd *wire.Command) (*wire.Result, error) {
 
 // Location returns the location of a session according to the leader.
 func (c *Cluster) Location(session string) (loc *wire.Location) {
-	c.Log.View(func(st *store.Reader) { loc = st.Location(session) })
+	c.Log.View(func(st *state.Reader) { loc = st.Location(session) })
 	return loc
 }
 
 // untilDeadline returns the time until the next alarm or expiry, if there is one.
 func (c *Cluster) untilDeadline() (left time.Duration, ok bool) {
 	var at uint64
-	c.Log.View(func(st *store.Reader) { at, ok = st.NextDeadline() })
+	c.Log.View(func(st *state.Reader) { at, ok = st.NextDeadline() })
 	return time.Duration(int64(at-c.Clock.LogTimeUS())) * time.Microsecond, ok
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const firstPort = 7400
@@ -58,7 +58,7 @@ func newNode(c *Cluster, index int) (*Node, error) {
 	n.Replica = c.Log.NewReplica(0)
 	parts := c.cfg.NewApplication(n)
 	var predecessor uint64
-	c.Log.View(func(st *store.Reader) { predecessor = st.Worker(name).GetIncarnation() })
+	c.Log.View(func(st *state.Reader) { predecessor = st.Worker(name).GetIncarnation() })
 	res, err := c.Commit(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
 		Id: name, Name: name, Nonce: []byte(rand.Text()), Predecessor: predecessor, StateVersion: parts.App.Hooks().StateVersion,
 		Endpoint: &wire.Endpoint{Host: memnet.Host, UserPort: n.info().GetUserPort(), MgmtPort: n.info().GetUserPort()},
@@ -105,7 +105,7 @@ func newNode(c *Cluster, index int) (*Node, error) {
 			Log:    log,
 		},
 	)
-	n.Replica.Subscribe(func(events []store.Event) {
+	n.Replica.Subscribe(func(events []state.Event) {
 		if len(events) > 0 && n.ctx.Err() == nil {
 			n.Worker.Observe(events)
 		}

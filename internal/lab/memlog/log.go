@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/store/table"
 )
 
@@ -23,7 +23,7 @@ type Config struct {
 	// Stamp returns the log time and the wall time of the next entry, in microseconds.
 	Stamp func() (timeUS uint64, wallUS int64)
 	// OnCommit is called after the leader has applied an entry.
-	OnCommit func(cmds []*wire.Command, results []*wire.Result, leader *store.Reader)
+	OnCommit func(cmds []*wire.Command, results []*wire.Result, leader *state.Reader)
 	// NewEngine returns the empty engine of a replica, first for the leader.
 	NewEngine func() table.Engine
 }
@@ -56,10 +56,10 @@ func New(cfg Config) *Log {
 }
 
 // View runs fn on the leader's state, which has every committed entry.
-func (l *Log) View(fn func(*store.Reader)) { l.leader.View(fn) }
+func (l *Log) View(fn func(*state.Reader)) { l.leader.View(fn) }
 
 // Subscribe is [Replica.Subscribe] for the leader's state.
-func (l *Log) Subscribe(fn func([]store.Event)) { l.leader.Subscribe(fn) }
+func (l *Log) Subscribe(fn func([]state.Event)) { l.leader.Subscribe(fn) }
 
 // NextEntry returns a channel that the next commit closes.
 func (l *Log) NextEntry() <-chan struct{} {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var initCluster = &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster")}}}
@@ -17,8 +17,8 @@ func TestResultsComeBeforeALaggingReplicaHasTheEntry(t *testing.T) {
 		l, began := New(Config{}), time.Now()
 		defer l.Close()
 		r := l.NewReplica(time.Second)
-		var events []store.Event
-		r.Subscribe(func(e []store.Event) { events = append(events, e...) })
+		var events []state.Event
+		r.Subscribe(func(e []state.Event) { events = append(events, e...) })
 		if _, err := l.ProposeWait(t.Context(), initCluster); err != nil || r.Index() != 0 || len(events) != 0 {
 			t.Fatalf("the result came with %v at index %d, after the events %v", err, r.Index(), events)
 		}
@@ -33,12 +33,12 @@ func TestResultsComeBeforeALaggingReplicaHasTheEntry(t *testing.T) {
 func TestSnapshotReplacesEvents(t *testing.T) {
 	l := New(Config{})
 	r := l.NewPausedReplica()
-	var events []store.Event
-	r.Subscribe(func(e []store.Event) { events = append(events, e...) })
+	var events []state.Event
+	r.Subscribe(func(e []state.Event) { events = append(events, e...) })
 	l.Commit(initCluster)
 	r.InstallSnapshot()
 	l.Close()
-	if r.Index() != 1 || !slices.Equal(events, []store.Event{{Kind: store.EventRestored}}) {
+	if r.Index() != 1 || !slices.Equal(events, []state.Event{{Kind: state.EventRestored}}) {
 		t.Fatalf("at index %d with the events %v", r.Index(), events)
 	}
 }

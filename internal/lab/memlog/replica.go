@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Replica is the local state machine of one node. Its fields are guarded by the log's lock.
@@ -15,7 +16,7 @@ type Replica struct {
 	log         *Log
 	state       *store.Store
 	changed     chan struct{} // closed by the next entry
-	subscribers []func([]store.Event)
+	subscribers []func([]state.Event)
 	lag         time.Duration
 	paused      bool
 }
@@ -50,7 +51,7 @@ func (l *Log) NewPausedReplica() *Replica {
 }
 
 // View runs fn on the replica's state. fn must not call the log.
-func (r *Replica) View(fn func(*store.Reader)) {
+func (r *Replica) View(fn func(*state.Reader)) {
 	r.log.mu.RLock()
 	defer r.log.mu.RUnlock()
 	fn(r.state.Reader)
@@ -58,7 +59,7 @@ func (r *Replica) View(fn func(*store.Reader)) {
 
 // Subscribe registers fn for the events of each entry that the replica applies from now on. Most entries
 // have none.
-func (r *Replica) Subscribe(fn func([]store.Event)) {
+func (r *Replica) Subscribe(fn func([]state.Event)) {
 	r.log.mu.Lock()
 	defer r.log.mu.Unlock()
 	r.subscribers = append(r.subscribers, fn)
@@ -137,7 +138,7 @@ func (r *Replica) InstallSnapshot() {
 	for r.state.Index() < r.log.leader.state.Index() {
 		r.applyNextLocked()
 	}
-	r.notifyLocked([]store.Event{{Kind: store.EventRestored}})
+	r.notifyLocked([]state.Event{{Kind: state.EventRestored}})
 }
 
 // followLocked applies the entries that are committed now, after the replica's lag.
@@ -165,14 +166,14 @@ func (r *Replica) applyThroughLocked(index uint64) {
 	}
 }
 
-func (r *Replica) applyNextLocked() ([]*wire.Result, []store.Event) {
+func (r *Replica) applyNextLocked() ([]*wire.Result, []state.Event) {
 	last := r.state.Index()
 	close(r.changed)
 	r.changed = make(chan struct{})
 	return r.state.Apply(last+1, proto.CloneOf(r.log.entries[last])) // a store keeps parts of its entries
 }
 
-func (r *Replica) notifyLocked(events []store.Event) {
+func (r *Replica) notifyLocked(events []state.Event) {
 	for _, fn := range r.subscribers {
 		r.log.callbacks.add(func() { fn(events) })
 	}

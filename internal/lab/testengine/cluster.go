@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // cluster is the cluster of one test. It has one node, because a kit neither moves sessions nor kills nodes. Only the
@@ -85,7 +85,7 @@ func newCluster(dropsMessages bool) *cluster {
 }
 
 // observeCommit implements memcluster.Config.OnCommit.
-func (c *cluster) observeCommit(cmds []*wire.Command, results []*wire.Result, st *store.Reader) {
+func (c *cluster) observeCommit(cmds []*wire.Command, results []*wire.Result, st *state.Reader) {
 	c.postponed.release()
 	c.recorder.recordCommit(cmds, results, st)
 }
@@ -105,7 +105,7 @@ func (c *cluster) newApplication(n *memcluster.Node) memcluster.Application {
 		HandlerTimeout: server.HandlerTimeoutDefault,
 		ChargeTime:     func(wire.CallerKey, time.Duration) {},
 		FindToken: func(hash []byte) (token *wire.APIToken, _ error) {
-			view(func(st *store.Reader) { token = st.APITokenByHash(hash) })
+			view(func(st *state.Reader) { token = st.APITokenByHash(hash) })
 			return token, nil
 		},
 		Rooms: func() []*room.Room { return n.Worker.OccupiedRooms() },
@@ -149,7 +149,7 @@ func (c *cluster) execute(o *order) report {
 
 // readItems returns all items of a collection, in order.
 func (c *cluster) readItems(id collectionID) (items []item) {
-	c.Log.View(func(st *store.Reader) {
+	c.Log.View(func(st *state.Reader) {
 		view := st.View()
 		defer view.Close()
 		s, name := view.Session(id.Session), wire.AppCollectionPrefix+id.Name

@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // recorder collects the events for the next report. It follows the log, and so has the latest row of each session. It
@@ -83,7 +83,7 @@ func (rec *recorder) flushRow(id string) {
 }
 
 // recordCommit records the effects of an entry of the log.
-func (rec *recorder) recordCommit(cmds []*wire.Command, results []*wire.Result, st *store.Reader) {
+func (rec *recorder) recordCommit(cmds []*wire.Command, results []*wire.Result, st *state.Reader) {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
 	defer rec.announce()
@@ -136,7 +136,7 @@ func messageEvent(sender string, m *wire.Message) event {
 }
 
 // updateRow reads the row of a session again, and records its end or its new failed work. rec.mu is held.
-func (rec *recorder) updateRow(id string, st *store.Reader) {
+func (rec *recorder) updateRow(id string, st *state.Reader) {
 	former := rec.rows[id]
 	switch {
 	case st.HasSession(id):
@@ -186,9 +186,9 @@ func failureEvent(what string, err error) event {
 }
 
 // recordDroppedMessages records the messages that could neither be delivered nor return.
-func (rec *recorder) recordDroppedMessages(events []store.Event) {
+func (rec *recorder) recordDroppedMessages(events []state.Event) {
 	for _, e := range events {
-		if e.Kind == store.EventMessageDropped {
+		if e.Kind == state.EventMessageDropped {
 			m := e.Message
 			what := fmt.Sprintf("the message %q of %s to %s has had no effect, and cannot return", m.GetMethod(), m.GetFrom(), m.GetTo())
 			rec.recordFailure(what, &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()})

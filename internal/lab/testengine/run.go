@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -143,7 +143,7 @@ func (c *cluster) hasTabs() bool {
 // isBehind reports whether the node has work that needs no time to pass.
 func (c *cluster) isBehind() (behind bool) {
 	nowUS := c.Clock.LogTimeUS()
-	c.Log.View(func(st *store.Reader) {
+	c.Log.View(func(st *state.Reader) {
 		deadline, ok := st.NextDeadline()
 		behind = ok && deadline <= nowUS || st.WaitingMessages() > 0
 	})

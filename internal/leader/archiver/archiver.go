@@ -20,7 +20,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // pollEvery is how often the leader looks at the replicated state for work.
@@ -39,7 +39,7 @@ type Log interface {
 
 // State is this node's copy of the replicated state.
 type State interface {
-	View(func(*store.Reader))
+	View(func(*state.Reader))
 	HashAt(index uint64) (hash, at uint64, ok bool)
 }
 

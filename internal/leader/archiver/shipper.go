@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -189,7 +189,7 @@ func (s *shipper) endTimeUS(v view, segment *fsm.Segment) int64 {
 		if err != nil {
 			continue
 		}
-		s.cfg.State.View(func(st *store.Reader) { unixUS = st.ArchiveTimeUS(e.GetTimeUs(), e.GetWallUs()) })
+		s.cfg.State.View(func(st *state.Reader) { unixUS = st.ArchiveTimeUS(e.GetTimeUs(), e.GetWallUs()) })
 		if segment.End.GetLast() < v.index {
 			unixUS = min(unixUS, e.GetWallUs())
 		}

@@ -6,6 +6,7 @@ import (
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // view holds what the archiver needs of the replicated state, from one moment.
@@ -38,7 +39,7 @@ func (v view) lineage() archive.Lineage { return archive.LineageOf(v.chain.Clust
 
 func (c *Config) view() (v view) {
 	logTimeUS := c.Log.LogTimeUS()
-	c.State.View(func(st *store.Reader) {
+	c.State.View(func(st *state.Reader) {
 		v.policy = st.BackupPolicy()
 		if st.Archive() == nil || st.Cells().Recovering() {
 			return

@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // announceTimeout bounds the wait for a cell that does not respond. It is below the time after which a client
@@ -35,7 +35,7 @@ func (e *exchange) serveAnnounce(ctx context.Context, v *wire.CellVersion) (*wir
 	defer cancel()
 	for {
 		var others []*wire.CellRecord
-		e.client.read(func(cells store.Cells) { others = cells.Others() })
+		e.client.read(func(cells state.Cells) { others = cells.Others() })
 		expired, waits := ctx.Err() != nil, false
 		e.mu.Lock()
 		for _, other := range others {

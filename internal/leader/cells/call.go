@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // attemptTimeout bounds the wait for one node, which may be cut off although it is not fenced.
@@ -78,7 +78,7 @@ func callNode[Req, Resp any](
 	req Req,
 ) (Resp, error) {
 	var envelope *wire.CellCall
-	c.read(func(cells store.Cells) { envelope = newEnvelope(cells, cell) })
+	c.read(func(cells state.Cells) { envelope = newEnvelope(cells, cell) })
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return m.CallInCell(ctx, c.cfg.Peers, addr, envelope, req)
@@ -107,7 +107,7 @@ func (c *Client) errUnavailable(cell uint32, cause error) error {
 }
 
 // newEnvelope addresses a call to a cell, with the recovery numbers that checkEnvelope compares.
-func newEnvelope(cells store.Cells, cell uint32) *wire.CellCall {
+func newEnvelope(cells state.Cells, cell uint32) *wire.CellCall {
 	return &wire.CellCall{
 		Cell:            cell,
 		RecoveredUs:     cells.RecoveredUS(cell),
@@ -117,7 +117,7 @@ func newEnvelope(cells store.Cells, cell uint32) *wire.CellCall {
 }
 
 // checkEnvelope returns an error unless this node's cell may serve a call.
-func checkEnvelope(cells store.Cells, call *wire.CellCall, duringRecovery bool) error {
+func checkEnvelope(cells state.Cells, call *wire.CellCall, duringRecovery bool) error {
 	switch own, known := cells.ID(), cells.RecoveredUS(call.GetFrom()); {
 	case !cells.Enabled() || own != call.GetCell() || cells.RecoveredUS(own) < call.GetRecoveredUs():
 		return errOtherCell(call.GetCell())
@@ -141,7 +141,7 @@ func errOtherCell(cell uint32) error {
 // checkCall is the node's peer.CellCheck. A node that is starting serves no call as a mere node of its cell, because
 // its state may lack revocations that it had applied before its restart (P7).
 func (c *Client) checkCall(call *wire.CellCall, servedBy peer.Servers, duringRecovery bool) (err error) {
-	c.read(func(cells store.Cells) { err = checkEnvelope(cells, call, duringRecovery) })
+	c.read(func(cells state.Cells) { err = checkEnvelope(cells, call, duringRecovery) })
 	switch {
 	case err != nil:
 		return err

@@ -20,7 +20,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // testCell is a log in memory and its nodes. The first node leads. It lives in a synctest bubble.
@@ -93,7 +93,7 @@ func (c *testCell) must(cmd *wire.Command) *wire.Result {
 }
 
 func (c *testCell) record() (r *wire.CellRecord) {
-	c.View(func(st *store.Reader) { r = proto.CloneOf(st.Cells().Record(c.id)) })
+	c.View(func(st *state.Reader) { r = proto.CloneOf(st.Cells().Record(c.id)) })
 	return r
 }
 
@@ -184,7 +184,7 @@ func (idleMover) Migrate(context.Context, migrate.Request) (migrate.Report, erro
 	return migrate.Report{}, wire.Errorf(wire.Code_INTERNAL, "all sessions of this test are idle")
 }
 
-func (m idleMover) MoveIdle(ctx context.Context, sessions []store.Summary, targets []*wire.Owner, by string) ([]string, error) {
+func (m idleMover) MoveIdle(ctx context.Context, sessions []state.Summary, targets []*wire.Owner, by string) ([]string, error) {
 	cmd := &wire.MoveIdle{Source: sessions[0].Owner, Targets: targets[:1], By: by, Number: m.c.Index()}
 	for _, s := range sessions {
 		cmd.Moves = append(cmd.Moves, &wire.PlannedMove{Session: s.ID, Epoch: s.Epoch})

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // hopsMax bounds the cells that Follow tries: a stale home, a handoff's source and its target, and one more.
@@ -40,7 +40,7 @@ type Log interface {
 type Config struct {
 	Self     string // this node's id
 	Log      Log
-	View     func(func(*store.Reader))
+	View     func(func(*state.Reader))
 	Peers    *peer.Peers
 	Services *peer.Services
 	Join     []string // the addresses at which a recovering cell looks for the other cells
@@ -53,10 +53,10 @@ type Config struct {
 	SpareBytes func(context.Context) uint64
 }
 
-func (c *Config) read(fn func(store.Cells)) { c.View(func(st *store.Reader) { fn(st.Cells()) }) }
+func (c *Config) read(fn func(state.Cells)) { c.View(func(st *state.Reader) { fn(st.Cells()) }) }
 
 func (c *Config) nameOf(cell uint32) (name string) {
-	c.read(func(cells store.Cells) { name = cells.List().Member(cell).GetName() })
+	c.read(func(cells state.Cells) { name = cells.List().Member(cell).GetName() })
 	return cmp.Or(name, strconv.FormatUint(uint64(cell), 10))
 }
 
@@ -122,17 +122,17 @@ func asUnavailable(err error) error {
 	return err
 }
 
-func (c *Client) read(fn func(store.Cells)) { c.cfg.read(fn) }
+func (c *Client) read(fn func(state.Cells)) { c.cfg.read(fn) }
 
 // ID returns the id of this node's cell.
 func (c *Client) ID() (id uint32) {
-	c.read(func(cells store.Cells) { id = cells.ID() })
+	c.read(func(cells state.Cells) { id = cells.ID() })
 	return id
 }
 
 // Enabled reports whether the cluster has ever had a second cell.
 func (c *Client) Enabled() (yes bool) {
-	c.read(func(cells store.Cells) { yes = cells.Enabled() })
+	c.read(func(cells state.Cells) { yes = cells.Enabled() })
 	return yes
 }
 
@@ -176,7 +176,7 @@ func (c *Client) Follow(session string, try func(cell uint32) (next uint32, else
 	}
 	var cell uint32
 	var leaving *wire.Handoff
-	c.read(func(cells store.Cells) {
+	c.read(func(cells state.Cells) {
 		if cell, _ = cells.CellOf(session); cell != cells.ID() {
 			leaving = cells.Record(cell).GetOutgoing()
 		}
@@ -196,7 +196,7 @@ func (c *Client) Follow(session string, try func(cell uint32) (next uint32, else
 
 // checkServing returns RETRY while this cell is recovering. Its nodes then use no other cell for their users.
 func (c *Client) checkServing() (err error) {
-	c.read(func(cells store.Cells) { err = cells.CheckServing() })
+	c.read(func(cells state.Cells) { err = cells.CheckServing() })
 	if err != nil {
 		return wire.Errorf(wire.Code_RETRY, "%s", wire.AsError(err).Message)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // foundMax bounds the addresses that a node remembers for a cell, besides those of the roster.
@@ -31,7 +31,7 @@ type contact struct {
 func (h *Health) addrsOf(to destination) (addrs []string) {
 	var fenced []string
 	var recovering bool
-	h.cfg.read(func(cells store.Cells) {
+	h.cfg.read(func(cells state.Cells) {
 		recovering = cells.Recovering() || cells.IsFenced(to.cell)
 		for _, w := range cells.Record(to.cell).GetWorkers() {
 			if w.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
@@ -68,7 +68,7 @@ func (h *Health) recordSuccess(to destination, addr string) {
 // already. It also suspects the cell.
 func (h *Health) recordFailure(to destination, addr string) {
 	var own uint32
-	h.cfg.read(func(cells store.Cells) { own = cells.ID() })
+	h.cfg.read(func(cells state.Cells) { own = cells.ID() })
 	addrs := h.addrsOf(to)
 	h.update(to.cell, func(row *cellHealth) {
 		if len(addrs) > 0 && addrs[0] == addr {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -38,7 +37,7 @@ type copier struct {
 // ensure begins or resumes the copy of a session's items, if there is space for another copy. That goes on until the
 // session has left, a command fails, or ctx ends. ensure reports whether the copy is complete, but for recent changes.
 func (c *copier) ensure(ctx context.Context, session string) (complete bool) {
-	c.client.read(func(cells store.Cells) {
+	c.client.read(func(cells state.Cells) {
 		p := cells.ItemCopy(session)
 		complete = p != nil && p.ScannedAll
 	})
@@ -61,7 +60,7 @@ func (c *copier) ensure(ctx context.Context, session string) (complete bool) {
 }
 
 func (c *copier) isHere(session string) (here bool) {
-	c.client.cfg.View(func(st *store.Reader) { here = st.HasSession(session) })
+	c.client.cfg.View(func(st *state.Reader) { here = st.HasSession(session) })
 	return here
 }
 
@@ -101,7 +100,7 @@ func (c *copier) copyItems(ctx context.Context, session string) error {
 
 // nextPiece returns nil if there is too little to send. With scanFirst, changes wait while the scan has items left.
 func (c *copier) nextPiece(session string, scanFirst bool) (piece *state.Piece, isChange, goesOn bool) {
-	c.client.cfg.View(func(st *store.Reader) {
+	c.client.cfg.View(func(st *state.Reader) {
 		cells := st.Cells()
 		s, p := st.Header(session), cells.ItemCopy(session)
 		if goesOn = s != nil && p != nil && cells.Own().GetOutgoing().GetGeneration() == c.handoff.GetGeneration(); !goesOn {

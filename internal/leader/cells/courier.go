@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -77,7 +77,7 @@ func (c *courier) planBatches() (batches map[uint32][]string, waiting bool) {
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.detours, func(_ string, d detour) bool { return now > d.at+detourLife })
 	batches = map[uint32][]string{}
-	c.client.read(func(cells store.Cells) {
+	c.client.read(func(cells state.Cells) {
 		if waiting = cells.OutgoingMessages() > 0; !waiting {
 			return
 		}
@@ -122,7 +122,7 @@ func (c *courier) carry(ctx context.Context, cell uint32, inboxes []string) {
 	}
 	for pause := retryMin; err == nil; pause = min(2*pause, retryMax) {
 		var batch *wire.DeliverMessages
-		c.client.read(func(cells store.Cells) { batch = cells.PendingBatch(cell) })
+		c.client.read(func(cells state.Cells) { batch = cells.PendingBatch(cell) })
 		if batch == nil {
 			c.recordRefusals(cell, inboxes, nil) // their senders are being exported
 			return
@@ -137,7 +137,7 @@ func (c *courier) carry(ctx context.Context, cell uint32, inboxes []string) {
 
 func (c *courier) dispatch(ctx context.Context, cell uint32, inboxes []string) error {
 	cmd := &wire.DispatchMessages{Cell: cell}
-	c.client.read(func(cells store.Cells) { cmd.Number = cells.Link(cell).GetSent() + 1 })
+	c.client.read(func(cells state.Cells) { cmd.Number = cells.Link(cell).GetSent() + 1 })
 	// The first inboxes may use all bytes of the batch, so each batch begins with another one (P9).
 	first := cmd.Number % uint64(len(inboxes))
 	cmd.Inboxes = slices.Concat(inboxes[first:], inboxes[:first])

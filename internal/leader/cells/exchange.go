@@ -14,7 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -73,7 +73,7 @@ func (e *exchange) run(ctx context.Context) {
 		var own *wire.CellRecord
 		var others []*wire.CellRecord
 		var removed bool
-		e.client.read(func(cells store.Cells) {
+		e.client.read(func(cells state.Cells) {
 			own, others, removed = cells.Record(cells.ID()), cells.Others(), cells.List().HasRemoved(cells.ID())
 		})
 		now, timeout, compared := clock.Now(), time.Duration(0), -1
@@ -223,7 +223,7 @@ func (e *exchange) serve(ctx context.Context, req *wire.RosterReq) (*wire.Roster
 const noCell = 1<<32 - 1
 
 func (e *exchange) versions() (list []*wire.CellVersion) {
-	e.client.read(func(cells store.Cells) { list = cells.Versions() })
+	e.client.read(func(cells state.Cells) { list = cells.Versions() })
 	return list
 }
 
@@ -245,14 +245,14 @@ func versionMap(versions []*wire.CellVersion) map[uint32]uint64 {
 
 // openClockUS estimates this cell's open clock. The estimate is never ahead, or cells would push each other's clocks.
 func (e *exchange) openClockUS() (us uint64) {
-	e.client.read(func(cells store.Cells) { us = cells.OpenClockOffsetUS() })
+	e.client.read(func(cells state.Cells) { us = cells.OpenClockOffsetUS() })
 	return us + e.client.cfg.Log.LogTimeUS()
 }
 
 // newerThan returns the records that are newer here than in versions, except the record of the cell except.
 func (e *exchange) newerThan(versions []*wire.CellVersion, except uint32) *wire.CopyRoster {
 	theirs, newer := versionMap(versions), &wire.CopyRoster{ClockUs: e.openClockUS()}
-	e.client.read(func(cells store.Cells) {
+	e.client.read(func(cells state.Cells) {
 		for _, v := range cells.Versions() {
 			if id := v.GetCell(); v.GetVersion() > theirs[id] && id != except && !cells.List().HasRemoved(id) {
 				newer.Records = append(newer.Records, cells.Record(id))
@@ -265,7 +265,7 @@ func (e *exchange) newerThan(versions []*wire.CellVersion, except uint32) *wire.
 // commitCopy commits the records that are newer than the roster's.
 func (e *exchange) commitCopy(ctx context.Context, from *wire.CopyRoster) error {
 	var cmds []*wire.Command
-	e.client.read(func(cells store.Cells) {
+	e.client.read(func(cells state.Cells) {
 		var last *wire.CopyRoster
 		for _, r := range from.GetRecords() {
 			if id := r.GetId(); id == cells.ID() || r.GetVersion() <= cells.Record(id).GetVersion() || cells.List().HasRemoved(id) {

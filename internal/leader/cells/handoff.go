@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -42,7 +42,7 @@ type Director interface {
 	Migrate(ctx context.Context, req migrate.Request) (migrate.Report, error)
 	// MoveIdle moves sessions of one owner, sorted by id, to the targets of the same index, in one command. It returns
 	// the ids of the sessions that need a migration.
-	MoveIdle(ctx context.Context, sessions []store.Summary, targets []*wire.Owner, by string) (notIdle []string, err error)
+	MoveIdle(ctx context.Context, sessions []state.Summary, targets []*wire.Owner, by string) (notIdle []string, err error)
 }
 
 // handoff is a leader's progress in the outgoing handoff.
@@ -73,7 +73,7 @@ type failure struct {
 func newHandoff(m *mover, id *wire.Handoff) *handoff {
 	h := &handoff{mover: m, id: id, failures: map[string]*failure{}}
 	h.copier = &copier{mover: m, handoff: id, completed: newSignal(), running: map[string]bool{}}
-	m.client.cfg.View(func(st *store.Reader) { h.epochs = st.Epochs() })
+	m.client.cfg.View(func(st *state.Reader) { h.epochs = st.Epochs() })
 	return h
 }
 
@@ -81,7 +81,7 @@ func newHandoff(m *mover, id *wire.Handoff) *handoff {
 func (h *handoff) advance(ctx context.Context) error {
 	var ceded *wire.OwnSlots
 	var left int
-	h.client.read(func(cells store.Cells) { ceded, left = cells.Row().GetCeded(), cells.SessionsIn(h.id) })
+	h.client.read(func(cells state.Cells) { ceded, left = cells.Row().GetCeded(), cells.SessionsIn(h.id) })
 	switch {
 	case ceded != nil:
 		return h.finish(ctx, ceded)
@@ -117,7 +117,7 @@ func (h *handoff) checkTarget(ctx context.Context) error {
 // finish gives ceded slots to the target, and forgets them.
 func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 	var recovered bool
-	h.client.read(func(cells store.Cells) { recovered = cells.RecoveredUS(h.id.GetTarget()) != 0 })
+	h.client.read(func(cells state.Cells) { recovered = cells.RecoveredUS(h.id.GetTarget()) != 0 })
 	if recovered { // the target may have lost its ExpectSlots; otherwise it refuses this one
 		_, _ = h.client.commit(
 			ctx,
@@ -131,7 +131,7 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 	}
 	if err == nil {
 		var own *wire.OwnSlots
-		h.client.read(func(cells store.Cells) { own = cells.OwnSlots() })
+		h.client.read(func(cells state.Cells) { own = cells.OwnSlots() })
 		if !proto.Equal(own.GetHandoff(), h.id) {
 			return nil // an earlier leader's ForgetSlots has ended the handoff
 		}
@@ -162,13 +162,13 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 func (h *handoff) importAll(ctx context.Context) error {
 	resp, err := Call(ctx, h.client, h.id.GetTarget(), methodMissing, &wire.MissingImports{Handoff: h.id})
 	var exported int
-	h.client.read(func(cells store.Cells) { exported = cells.Exported() })
+	h.client.read(func(cells state.Cells) { exported = cells.Exported() })
 	if err != nil || resp.GetImported() == uint64(exported) {
 		return err
 	}
 	for after := ""; ; {
 		var ids []string
-		h.client.read(func(cells store.Cells) { ids = cells.ExportedAfter(after, wire.IdleBatchMax) })
+		h.client.read(func(cells state.Cells) { ids = cells.ExportedAfter(after, wire.IdleBatchMax) })
 		if len(ids) == 0 {
 			return nil
 		}
@@ -182,7 +182,7 @@ func (h *handoff) importAll(ctx context.Context) error {
 // importMissing imports those of the sessions that are exported, and that the target still lacks after grace.
 func (h *handoff) importMissing(ctx context.Context, sessions []string, grace time.Duration) (err error) {
 	var missing []string
-	h.client.read(func(cells store.Cells) {
+	h.client.read(func(cells state.Cells) {
 		for _, id := range sessions {
 			if cells.HasExported(id) {
 				missing = append(missing, id)
@@ -244,7 +244,7 @@ func (h *handoff) exportSessions(ctx context.Context, left int) error {
 func (h *handoff) isBlocked() (blocked bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.client.cfg.View(func(st *store.Reader) {
+	h.client.cfg.View(func(st *state.Reader) {
 		for id, f := range h.failures {
 			if _, remains := st.Session(id); remains && f.final {
 				blocked = true
@@ -280,7 +280,7 @@ func (h *handoff) worstFailure(atLeast int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var worst string
-	h.client.cfg.View(func(st *store.Reader) {
+	h.client.cfg.View(func(st *state.Reader) {
 		for id, f := range h.failures {
 			if _, remains := st.Session(id); !remains {
 				delete(h.failures, id)

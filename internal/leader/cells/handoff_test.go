@@ -14,7 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // TestHandoff balances two cells while each log has a fault. Afterwards each session is in the home of its slot, and
@@ -94,7 +94,7 @@ func TestHandoffOfALargeSession(t *testing.T) {
 		}
 		for changes := range slices.Chunk(want, keysInWrite) {
 			w := &wire.Write{Session: id, Changes: changes, Origin: &wire.Write_Hook{Hook: &wire.HookOrigin{}}}
-			first.View(func(st *store.Reader) {
+			first.View(func(st *state.Reader) {
 				sum, _ := st.Session(id)
 				w.Epoch, w.Owner, w.Seen = sum.Epoch, sum.Owner, sum.Change
 			})
@@ -120,7 +120,7 @@ func TestHandoffOfALargeSession(t *testing.T) {
 				t.Fatal("the session has not arrived")
 			}
 		}
-		second.View(func(st *store.Reader) {
+		second.View(func(st *state.Reader) {
 			isSame := func(a, b *wire.Change) bool { return a.Key == b.Key && bytes.Equal(a.Value, b.Value) }
 			if got := st.Row(id).GetState(); !slices.EqualFunc(got, want, isSame) {
 				t.Errorf("the session has arrived with %d keys, or with other values", len(got))
@@ -150,7 +150,7 @@ func (c *testCell) openSessions(n int) (ids []string) {
 }
 
 func (c *testCell) has(session string) (found bool) {
-	c.View(func(st *store.Reader) { _, found = st.Session(session) })
+	c.View(func(st *state.Reader) { _, found = st.Session(session) })
 	return found
 }
 
@@ -173,7 +173,7 @@ func TestNewCellIsAwaitedAfterAHandoff(t *testing.T) {
 		version := first.record().GetVersion()
 		first.nodes[0].AwaitAnnounced(t.Context(), version)
 		var known uint64
-		second.View(func(st *store.Reader) { known = st.Cells().Record(first.id).GetVersion() })
+		second.View(func(st *state.Reader) { known = st.Cells().Record(first.id).GetVersion() })
 		if second.record().SlotCount() == 0 || known < version {
 			t.Errorf(
 				"the second cell has %d slots, and version %d of the first cell's record instead of %d",

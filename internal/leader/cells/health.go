@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -193,7 +193,7 @@ func (h *Health) pingUntilCleared(cell uint32, s *suspicion) {
 }
 
 func (h *Health) servesOrIsGone(ctx context.Context, cell uint32) (yes bool) {
-	h.cfg.read(func(cells store.Cells) { yes = cells.Record(cell) == nil })
+	h.cfg.read(func(cells state.Cells) { yes = cells.Record(cell) == nil })
 	if yes {
 		return true
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -53,7 +52,7 @@ func (p *importPages) added(content proto.Message) {
 // take returns the page as a command, and begins the next page.
 func (p *importPages) take() *wire.ImportSessions {
 	page := p.page
-	p.client.read(func(cells store.Cells) { cells.Address(page, p.handoff) })
+	p.client.read(func(cells state.Cells) { cells.Address(page, p.handoff) })
 	p.page, p.bytes = &wire.ImportSessions{}, 0
 	return page
 }
@@ -82,7 +81,7 @@ func (p *importPages) flush() error {
 func (p *importPages) addParcel(session string) (parcel *wire.Parcel) {
 	rows := state.ParcelReader{Whole: p.whole}
 	for more := true; more && p.err == nil; {
-		p.client.read(func(cells store.Cells) {
+		p.client.read(func(cells state.Cells) {
 			if !proto.Equal(cells.Own().GetOutgoing(), p.handoff) && !cells.Unreconciled() {
 				parcel = nil
 			} else if parcel == nil {
@@ -134,11 +133,11 @@ func (m *mover) sendParcels(ctx context.Context, h *wire.Handoff, sessions []str
 // sendRecordsWithoutRow sends the records of ceded slots that no parcel has carried. No command changes them any more.
 func (m *mover) sendRecordsWithoutRow(ctx context.Context, h *wire.Handoff) error {
 	pages := m.newImportPages(ctx, h)
-	for row := range scan(m.client, h, store.Cells.ScanRecords) {
+	for row := range scan(m.client, h, state.Cells.ScanRecords) {
 		pages.page.Rows = append(pages.page.Rows, row)
 		pages.added(row)
 	}
-	for v := range scan(m.client, h, store.Cells.ScanRevocations) {
+	for v := range scan(m.client, h, state.Cells.ScanRevocations) {
 		pages.page.Revocations = append(pages.page.Revocations, v)
 		pages.added(v)
 	}
@@ -152,7 +151,7 @@ func (m *mover) findMissing(ctx context.Context, h *wire.Handoff, sessions []str
 }
 
 func (m *mover) serveMissing(_ context.Context, req *wire.MissingImports) (*wire.MissingImports, error) {
-	m.client.read(func(cells store.Cells) {
+	m.client.read(func(cells state.Cells) {
 		if proto.Equal(cells.Own().GetIncoming(), req.GetHandoff()) {
 			req.Sessions = slices.DeleteFunc(req.Sessions, cells.HasImported)
 			req.Imported = uint64(cells.Imported())
@@ -165,7 +164,7 @@ func (m *mover) serveMissing(_ context.Context, req *wire.MissingImports) (*wire
 // import, which this cell's roster is new enough for. A repeat gets the same outcome.
 func (c *Client) Export(ctx context.Context, source uint32, pivot *wire.CommitPivot) (*wire.ExportResp, error) {
 	req := &wire.ExportReq{Pivot: pivot}
-	c.read(func(cells store.Cells) { req.Roster = cells.Versions() })
+	c.read(func(cells state.Cells) { req.Roster = cells.Versions() })
 	return Call(ctx, c, source, methodExport, req)
 }
 
@@ -179,7 +178,7 @@ func (m *mover) serveExport(ctx context.Context, req *wire.ExportReq) (*wire.Exp
 		return resp, nil
 	}
 	var h *wire.Handoff
-	m.client.read(func(cells store.Cells) { h = cells.Own().GetOutgoing() })
+	m.client.read(func(cells state.Cells) { h = cells.Own().GetOutgoing() })
 	pages := m.newImportPages(ctx, h)
 	if parcel := pages.addParcel(resp.Result.GetMigration().GetSession()); parcel.GetMigration() != req.GetPivot().GetMigration() {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "this node does not have the parcel")
@@ -203,10 +202,10 @@ func (c *Client) Migration(ctx context.Context, source uint32, id uint64) (*wire
 }
 
 func (m *mover) serveMigration(_ context.Context, req *wire.MigrationReq) (found *wire.Migration, err error) {
-	m.client.cfg.View(func(st *store.Reader) {
+	m.client.cfg.View(func(st *state.Reader) {
 		switch found = st.Migration(req.GetMigration()); {
 		case found != nil:
-		case st.Index() < req.GetMigration()>>store.PositionBits:
+		case st.Index() < req.GetMigration()>>state.PositionBits:
 			err = wire.Errorf(wire.Code_UNAVAILABLE, "this node has not applied the migration yet")
 		default:
 			err = wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "the migration ended long ago")

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Leader is the part of a node that works with other cells while the node leads its own. It does nothing
@@ -48,16 +48,16 @@ func (l *Leader) Run(ctx context.Context) {
 }
 
 // Observe handles the events of the local state machine. It does not block.
-func (l *Leader) Observe(events []store.Event) {
+func (l *Leader) Observe(events []state.Event) {
 	for _, e := range events {
 		switch e.Kind {
-		case store.EventCells, store.EventRestored:
+		case state.EventCells, state.EventRestored:
 			l.exchange.wake.notify()
 			l.mover.wake.notify()
 			l.settings.wake.notify()
 			l.courier.wake.notify()
 			l.logRemoval()
-		case store.EventOutgoingMessage:
+		case state.EventOutgoingMessage:
 			l.courier.wake.notify()
 		}
 	}
@@ -66,7 +66,7 @@ func (l *Leader) Observe(events []store.Event) {
 // logRemoval logs, once, that this node's cell has been removed.
 func (l *Leader) logRemoval() {
 	c, removed := l.exchange.client, false
-	c.read(func(cells store.Cells) { removed = cells.List().HasRemoved(cells.ID()) })
+	c.read(func(cells state.Cells) { removed = cells.List().HasRemoved(cells.ID()) })
 	if removed {
 		l.removal.Do(func() {
 			c.cfg.Logger.Warn("this node's cell has been removed from the cluster; the node may be stopped")

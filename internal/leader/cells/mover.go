@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // retryMin and retryMax bound the pause after a step that has failed.
@@ -51,7 +51,7 @@ func (m *mover) run(ctx context.Context) {
 	var current *handoff
 	for pause := retryMin; ctx.Err() == nil; {
 		var outgoing *wire.Handoff
-		m.client.read(func(cells store.Cells) { outgoing = cells.Own().GetOutgoing() })
+		m.client.read(func(cells state.Cells) { outgoing = cells.Own().GetOutgoing() })
 		var err error
 		if outgoing == nil {
 			err = m.beginNext(ctx)
@@ -91,7 +91,7 @@ func (m *mover) beginNext(ctx context.Context) error {
 	var plans []*wire.Handoff
 	var cmd *wire.Command
 	var waits bool
-	m.client.read(func(cells store.Cells) {
+	m.client.read(func(cells state.Cells) {
 		if !cells.Enabled() {
 			return
 		}
@@ -137,7 +137,7 @@ func (m *mover) beginNext(ctx context.Context) error {
 func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 	var before, after uint64
 	version := func(v *uint64) {
-		m.client.read(func(cells store.Cells) { *v = cells.Record(h.GetTarget()).GetVersion() })
+		m.client.read(func(cells state.Cells) { *v = cells.Record(h.GetTarget()).GetVersion() })
 	}
 	version(&before)
 	if err := m.exchange.sync(ctx, h.GetTarget()); err != nil {
@@ -148,13 +148,13 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 		return nil // plan again with the new record
 	}
 	var prefix string
-	m.client.read(func(cells store.Cells) { prefix = cells.AppMissingIn(h.GetTarget()) })
+	m.client.read(func(cells state.Cells) { prefix = cells.AppMissingIn(h.GetTarget()) })
 	if prefix != "" {
 		return errNoApp(m.client.Name(h.GetTarget()), prefix+"*") // nobody could serve the sessions that are opened in the slots
 	}
 	cmd := &wire.ExpectSlots{Handoff: h}
-	m.client.cfg.View(func(st *store.Reader) { cmd.FeatureLevel = st.FeatureLevel() })
-	for sum := range scan(m.client, h, store.Cells.ScanSessions) {
+	m.client.cfg.View(func(st *state.Reader) { cmd.FeatureLevel = st.FeatureLevel() })
+	for sum := range scan(m.client, h, state.Cells.ScanSessions) {
 		cmd.DiskBytes += sum.Bytes
 	}
 	if err := m.client.checkDisks(ctx, cmd); err != nil {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func (c *testCell) setState(cell *testCell, state wire.CellState) {
@@ -95,7 +95,7 @@ func TestHandoffOfAnUnreadableSession(t *testing.T) {
 		second.lead()
 		first.setState(second, wire.CellState_CELL_STATE_ACTIVE)
 		first.await("the cells are balanced", second.hasHalf)
-		second.View(func(st *store.Reader) {
+		second.View(func(st *state.Reader) {
 			if sum, _ := st.Session(id); sum.StateVersion != 2 || sum.Valid {
 				t.Errorf("the session has arrived as %+v", sum)
 			}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // moveTimeout bounds one move, and one batch of idle sessions.
@@ -39,17 +39,17 @@ type pass struct {
 
 // idleBatch holds sessions of one owner that have no client.
 type idleBatch struct {
-	sessions []store.Summary
+	sessions []state.Summary
 	targets  []*wire.Owner
 	bytes    uint64
 }
 
-// scan returns all that a Scan method of store.Cells finds for h. It holds the state's lock for a part at a time.
-func scan[T any](c *Client, h *wire.Handoff, next func(store.Cells, *wire.Handoff, string) ([]T, string)) iter.Seq[T] {
+// scan returns all that a Scan method of state.Cells finds for h. It holds the state's lock for a part at a time.
+func scan[T any](c *Client, h *wire.Handoff, next func(state.Cells, *wire.Handoff, string) ([]T, string)) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for after := ""; ; {
 			var found []T
-			c.read(func(cells store.Cells) { found, after = next(cells, h, after) })
+			c.read(func(cells state.Cells) { found, after = next(cells, h, after) })
 			if slices.ContainsFunc(found, func(v T) bool { return !yield(v) }) || after == "" {
 				return
 			}
@@ -59,7 +59,7 @@ func scan[T any](c *Client, h *wire.Handoff, next func(store.Cells, *wire.Handof
 
 func (p *pass) run() {
 	defer p.moves.Wait()
-	for sum := range scan(p.client, p.id, store.Cells.ScanSessions) {
+	for sum := range scan(p.client, p.id, state.Cells.ScanSessions) {
 		if p.ctx.Err() != nil {
 			return
 		}
@@ -82,7 +82,7 @@ func (p *pass) run() {
 
 // awaitsCopy reports whether a session stays until its items are copied, and sees to that copy. A final pass moves a
 // session that is newer than the handoff without one.
-func (p *pass) awaitsCopy(sum *store.Summary) bool {
+func (p *pass) awaitsCopy(sum *state.Summary) bool {
 	isOld := sum.FirstEpoch <= p.epochs
 	if sum.ItemBytes <= copyAbove || p.final && !isOld || p.copier.ensure(p.term, sum.ID) {
 		return false
@@ -93,10 +93,10 @@ func (p *pass) awaitsCopy(sum *store.Summary) bool {
 
 // chooseTarget returns a worker of the target's cell, or why the session must stay for now. After a failure it may return
 // another worker. It returns nil for a session without an owner that this cell cannot read: no other cell is worse for it.
-func (p *pass) chooseTarget(sum *store.Summary) (*wire.Owner, error) {
+func (p *pass) chooseTarget(sum *state.Summary) (*wire.Owner, error) {
 	var candidates []migrate.Candidate
 	var isUnreadable, hasAppHere bool
-	p.client.cfg.View(func(st *store.Reader) {
+	p.client.cfg.View(func(st *state.Reader) {
 		candidates = migrate.Candidates(st.Cells().Record(p.id.GetTarget()).GetWorkers())
 		isUnreadable, hasAppHere = sum.StateVersion > st.NewestReadableVersion(), st.LacksApp(nil, sum.ID)
 	})
@@ -135,7 +135,7 @@ func errNoApp(cell, sessions string) error {
 
 func (p *pass) requester() string { return "handoff to cell " + p.client.Name(p.id.GetTarget()) }
 
-func (p *pass) addIdle(sum store.Summary, to *wire.Owner) {
+func (p *pass) addIdle(sum state.Summary, to *wire.Owner) {
 	owner := ""
 	if sum.Valid {
 		owner = sum.Owner.GetWorker()
@@ -173,7 +173,7 @@ func (p *pass) moveIdle(owner string) {
 	}
 	for i, id := range ids {
 		var stays bool
-		p.client.cfg.View(func(st *store.Reader) { _, stays = st.Session(id) })
+		p.client.cfg.View(func(st *state.Reader) { _, stays = st.Session(id) })
 		if stays && slices.Contains(notIdle, id) {
 			p.startMove(id, b.targets[i])
 		} else if stays {

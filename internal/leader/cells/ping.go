@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A ping fails on a node of another cell than its request names. Clients cause the pings of single nodes, so those use
@@ -27,7 +27,7 @@ type pong struct {
 func (h *Health) servePing(_ context.Context, call *wire.CellCall) (pong, error) {
 	var own uint32
 	var refusal error
-	h.cfg.read(func(cells store.Cells) { own, refusal = cells.ID(), checkEnvelope(cells, call, false) })
+	h.cfg.read(func(cells state.Cells) { own, refusal = cells.ID(), checkEnvelope(cells, call, false) })
 	if own != call.GetCell() {
 		return pong{}, errOtherCell(call.GetCell())
 	}
@@ -45,7 +45,7 @@ func (h *Health) contactServes(ctx context.Context, to destination) bool {
 		return false
 	}
 	var req *wire.CellCall
-	h.cfg.read(func(cells store.Cells) { req = newEnvelope(cells, to.cell) })
+	h.cfg.read(func(cells state.Cells) { req = newEnvelope(cells, to.cell) })
 	ctx, cancel := context.WithTimeout(ctx, silentAfter)
 	defer cancel()
 	p, err := methodPingNode.Call(ctx, h.cfg.Peers, addrs[0], req)
@@ -57,7 +57,7 @@ func (h *Health) contactServes(ctx context.Context, to destination) bool {
 func (h *Health) pingAll(ctx context.Context, cell uint32, timeout time.Duration, wanted func(pong) bool) (addr string, found bool) {
 	var workers []*wire.WorkerRow
 	var req *wire.CellCall
-	h.cfg.read(func(cells store.Cells) { workers, req = cells.Record(cell).GetWorkers(), newEnvelope(cells, cell) })
+	h.cfg.read(func(cells state.Cells) { workers, req = cells.Record(cell).GetWorkers(), newEnvelope(cells, cell) })
 	h.update(cell, func(row *cellHealth) {
 		if row.forced {
 			workers = nil

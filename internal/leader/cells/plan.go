@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // handoffSlotsMax bounds the slots of one handoff. Each handoff scans all of the source's sessions, so larger
@@ -14,7 +14,7 @@ const handoffSlotsMax = wire.Slots / 16
 
 // Shares returns the number of slots that each cell should have, by id. The active cells share the slots equally,
 // and lower ids get the remainder.
-func Shares(cells store.Cells) map[uint32]int {
+func Shares(cells state.Cells) map[uint32]int {
 	var active []uint32
 	for _, m := range cells.List().GetMembers() {
 		retired := m.GetId() != cells.ID() && cells.Record(m.GetId()).GetRetired() || m.GetId() == cells.ID() && cells.Own().GetRetired()
@@ -34,7 +34,7 @@ func Shares(cells store.Cells) map[uint32]int {
 
 // planHandoffs returns the handoffs that would bring this cell closer to its share, one for each possible target,
 // the neediest first. There are none while the cell has an outgoing handoff.
-func planHandoffs(cells store.Cells) (plans []*wire.Handoff) {
+func planHandoffs(cells state.Cells) (plans []*wire.Handoff) {
 	own, shares := cells.Own(), Shares(cells)
 	excess := own.SlotCount() - shares[own.GetId()]
 	if excess <= 0 || own.GetOutgoing() != nil || cells.List().GetPaused() {
@@ -72,7 +72,7 @@ func lastSlots(runs []*wire.SlotRange, limit uint32) (first, count uint32) {
 
 // expectedHandoff returns a handoff that another cell expects and this cell can offer, or nil. An earlier leader
 // may have begun it.
-func expectedHandoff(cells store.Cells) *wire.Handoff {
+func expectedHandoff(cells state.Cells) *wire.Handoff {
 	own := cells.Own()
 	for _, other := range cells.Others() {
 		if h := other.GetIncoming(); h != nil && h.GetSource() == own.GetId() && h.GetGeneration() == own.GetGeneration()+1 {

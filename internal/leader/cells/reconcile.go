@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // revocationsPage is the number of revocations in one response.
@@ -43,7 +43,7 @@ func (r reconciler) run(ctx context.Context) {
 	for pause, began := retryMin, false; ctx.Err() == nil; began = true {
 		var recovering, unreconciled bool
 		var slots int
-		r.client.read(func(cells store.Cells) {
+		r.client.read(func(cells state.Cells) {
 			recovering, unreconciled, slots = cells.Recovering(), cells.Unreconciled(), cells.Own().SlotCount()
 		})
 		if !recovering {
@@ -132,7 +132,7 @@ func (r reconciler) surveyAll(ctx context.Context, found []uint32, former *wire.
 	failures := map[uint32]error{}
 	for {
 		var list *wire.CellList
-		r.client.read(func(cells store.Cells) { list = cells.ListAfterRecovery(former) })
+		r.client.read(func(cells state.Cells) { list = cells.ListAfterRecovery(former) })
 		if list.HasRemoved(own) {
 			return nil, wire.Errorf(
 				wire.Code_UNKNOWN_CELL,
@@ -183,7 +183,7 @@ func (r reconciler) surveyAll(ctx context.Context, found []uint32, former *wire.
 
 // survey fences this cell's former log in another cell, and returns that cell's response.
 func (r reconciler) survey(ctx context.Context, cell uint32, req *wire.SurveyReq) (*wire.SurveyResp, error) {
-	r.client.read(func(cells store.Cells) {
+	r.client.read(func(cells state.Cells) {
 		req.Fence = &wire.FenceCell{Cell: cells.ID(), RecoveredUs: cells.RecoveredUS(cells.ID())}
 	})
 	return Call(ctx, r.client, cell, methodSurvey, req)
@@ -198,8 +198,8 @@ func (r reconciler) serveSurvey(ctx context.Context, req *wire.SurveyReq) (*wire
 	if req.GetRevocationsAfter() == nil {
 		resp.Copy = r.exchange.newerThan(req.GetVersions(), noCell)
 	}
-	r.client.cfg.View(func(st *store.Reader) {
-		if st.Index() < res.GetPosition()>>store.PositionBits {
+	r.client.cfg.View(func(st *state.Reader) {
+		if st.Index() < res.GetPosition()>>state.PositionBits {
 			resp = nil
 			return
 		}
@@ -223,7 +223,7 @@ func (r reconciler) regainRevocations(ctx context.Context, reports []*wire.CellR
 		return nil
 	}
 	merged := map[uint64]bool{}
-	r.client.read(func(cells store.Cells) { merged[cells.Report(noCell).GetRevocationsSum()] = true })
+	r.client.read(func(cells state.Cells) { merged[cells.Report(noCell).GetRevocationsSum()] = true })
 	for _, p := range reports {
 		for after := (&wire.Revocation{}); !merged[p.GetRevocationsSum()]; {
 			resp, err := r.survey(ctx, p.GetRecord().GetId(), &wire.SurveyReq{RevocationsAfter: after})
@@ -231,7 +231,7 @@ func (r reconciler) regainRevocations(ctx context.Context, reports []*wire.CellR
 				return err
 			}
 			var cmds []*wire.Command
-			r.client.cfg.View(func(st *store.Reader) {
+			r.client.cfg.View(func(st *state.Reader) {
 				for _, after = range resp.GetRevocations() {
 					if !st.Revoked("", after.GetIdentity(), after.GetIssuedUs()) {
 						revoke := &wire.Revoke{Identity: after.GetIdentity(), IssuedUs: after.GetIssuedUs(), By: "a recovery"}
@@ -255,12 +255,12 @@ func (r reconciler) regainRevocations(ctx context.Context, reports []*wire.CellR
 func (r reconciler) completeHandoff(ctx context.Context, h *wire.Handoff) error {
 	own := &wire.OwnSlots{Handoff: h}
 	var leasesEndUS uint64
-	r.client.cfg.View(func(st *store.Reader) { leasesEndUS = st.AssignAfterUS() })
+	r.client.cfg.View(func(st *state.Reader) { leasesEndUS = st.AssignAfterUS() })
 	if now := r.client.cfg.Log.LogTimeUS(); now < leasesEndUS { // a node of the former log may still serve reads (C2)
 		return env.Sleep(ctx, r.client.cfg.Clock, time.Duration(leasesEndUS-now)*time.Microsecond)
 	}
 	var ids []string
-	for sum := range scan(r.client, h, store.Cells.ScanSessions) {
+	for sum := range scan(r.client, h, state.Cells.ScanSessions) {
 		ids = append(ids, sum.ID)
 	}
 	if err := r.sendParcels(ctx, h, ids); err != nil {
@@ -281,7 +281,7 @@ func (r reconciler) completeHandoff(ctx context.Context, h *wire.Handoff) error 
 			return wire.Errorf(wire.Code_RETRY, "cell %s has not imported all sessions yet", r.client.Name(h.GetTarget()))
 		}
 	}
-	r.client.cfg.View(func(st *store.Reader) {
+	r.client.cfg.View(func(st *state.Reader) {
 		own.Exported, own.Epochs, own.ClockUs = resp.GetReport().GetImported(), st.Epochs(), st.Cells().OpenClockUS()
 	})
 	_, err = r.client.commit(ctx, h.GetTarget(), &wire.Command{Kind: &wire.Command_OwnSlots{OwnSlots: own}})
@@ -315,7 +315,7 @@ func (r reconciler) findCells(ctx context.Context) []uint32 {
 
 func (r reconciler) serveFind(_ context.Context, req *wire.CellAddress) (*wire.CellAddresses, error) {
 	resp := &wire.CellAddresses{}
-	r.client.read(func(cells store.Cells) {
+	r.client.read(func(cells state.Cells) {
 		if cells.Enabled() {
 			resp.Found = append(resp.Found, &wire.CellAddress{Cell: cells.ID()})
 		}

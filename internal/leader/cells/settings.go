@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // spreadTimeout bounds SpreadSettings. It allows for one node that is cut off.
@@ -28,7 +28,7 @@ var (
 // It returns the cells that did not confirm that within a few seconds. They catch up by themselves.
 func (c *Client) SpreadSettings(ctx context.Context) (lagging []uint32) {
 	var members []*wire.CellMember
-	c.read(func(cells store.Cells) { members = cells.List().GetMembers() })
+	c.read(func(cells state.Cells) { members = cells.List().GetMembers() })
 	if len(members) < 2 {
 		return nil
 	}
@@ -84,7 +84,7 @@ func newSettingsCopier(c *Client) *settingsCopier {
 func (s *settingsCopier) run(ctx context.Context) {
 	for failures := 0; ; {
 		var sources []*wire.CellRecord
-		s.client.read(func(cells store.Cells) {
+		s.client.read(func(cells state.Cells) {
 			if !cells.HasRevocationsOfRoster() {
 				sources = cells.Others()
 			}
@@ -111,7 +111,7 @@ func (s *settingsCopier) run(ctx context.Context) {
 // serveRead returns the first cell's record, with all changes that were committed before.
 func (s *settingsCopier) serveRead(ctx context.Context, tick *wire.Tick) (r *wire.CellRecord, err error) {
 	_, err = s.client.commit(ctx, wire.FirstCell, &wire.Command{Kind: &wire.Command_Tick{Tick: tick}})
-	s.client.read(func(cells store.Cells) { r = cells.Record(wire.FirstCell) })
+	s.client.read(func(cells state.Cells) { r = cells.Record(wire.FirstCell) })
 	return r, err
 }
 
@@ -134,7 +134,7 @@ func (s *settingsCopier) serveAdopt(ctx context.Context, first *wire.CellRecord)
 		return nil, wire.Errorf(code, "the first cell's record was refused")
 	}
 	var complete bool
-	s.client.read(func(cells store.Cells) {
+	s.client.read(func(cells state.Cells) {
 		complete = cells.Record(wire.FirstCell).GetVersion() >= first.GetVersion() && cells.HasRevocationsOfRoster()
 	})
 	if !complete {
@@ -150,7 +150,7 @@ func copyCommand(c *wire.CopyRoster) *wire.Command {
 // copyRevocations copies the ranges in which this cell differs from source, in one pass.
 func (s *settingsCopier) copyRevocations(ctx context.Context, source uint32) error {
 	for req := (&wire.RevocationRangesReq{}); ; {
-		s.client.read(func(cells store.Cells) {
+		s.client.read(func(cells state.Cells) {
 			req.Sums, req.Version = cells.RevocationSums(), max(
 				cells.Row().GetRevocationsVersion(),
 				cells.Record(wire.FirstCell).GetVersion(),
@@ -172,7 +172,7 @@ func (s *settingsCopier) copyRevocations(ctx context.Context, source uint32) err
 }
 
 func (s *settingsCopier) serveRevocations(_ context.Context, req *wire.RevocationRangesReq) (page *wire.CopyRoster, err error) {
-	s.client.read(func(cells store.Cells) { page = cells.RevocationsDifferingFrom(req.GetSums(), req.GetFrom()) })
+	s.client.read(func(cells state.Cells) { page = cells.RevocationsDifferingFrom(req.GetSums(), req.GetFrom()) })
 	if page == nil || page.GetRevocationsVersion() < req.GetVersion() {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "its revocations are outdated")
 	}

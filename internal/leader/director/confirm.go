@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -121,7 +121,7 @@ func (r *run) sendConfirms() {
 	r.confirms = nil
 	for _, b := range batches {
 		var source, target *wire.WorkerRow
-		r.cfg.View(func(s *store.Reader) {
+		r.cfg.View(func(s *state.Reader) {
 			source, target = s.Worker(b.source.GetWorker()), s.Cells().AnyWorker(b.target.GetWorker())
 		})
 		req := &wire.ConfirmReq{}

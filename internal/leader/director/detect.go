@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/probe"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -422,7 +422,7 @@ func (r *run) proposeFence(sus *suspect, config uint64, now time.Duration) {
 // stoppedCleanly reports whether a worker was drained and owns nothing, as after a
 // planned stop.
 func (r *run) stoppedCleanly(id string) (yes bool) {
-	r.cfg.View(func(s *store.Reader) {
+	r.cfg.View(func(s *state.Reader) {
 		yes = s.Worker(id).GetState() == wire.WorkerState_WORKER_STATE_DRAINING && !s.OwnsAnySession(id)
 	})
 	return yes
@@ -471,7 +471,7 @@ const operatorReason = "an operator declared it lost"
 
 func (r *run) requestFence(worker string, incarnation uint64, done func(error)) {
 	var row *wire.WorkerRow
-	r.cfg.View(func(s *store.Reader) { row, r.maint.lease = s.Worker(worker), s.LeaseDuration() })
+	r.cfg.View(func(s *state.Reader) { row, r.maint.lease = s.Worker(worker), s.LeaseDuration() })
 	switch {
 	case row == nil:
 		done(wire.Errorf(wire.Code_UNKNOWN_WORKER, "there is no such worker"))

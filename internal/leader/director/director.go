@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/probe"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Call sends a request to a worker, which may be this node's.
@@ -107,7 +107,7 @@ func setDefault[T int | time.Duration](v *T, to T) {
 // DirectorConfig holds a Director's dependencies and settings.
 type DirectorConfig struct {
 	// View runs fn on the applied state, under its read lock.
-	View func(fn func(*store.Reader))
+	View func(fn func(*state.Reader))
 	// Propose commits cmds and calls done once, from any goroutine, with a result for
 	// each. It never blocks. An error is a *wire.Error: SHUTTING_DOWN leaves the
 	// outcome unknown, and any other code means that nothing was proposed.
@@ -283,7 +283,7 @@ func (d *Director) assign(ctx context.Context, session, avoid string) (*wire.Loc
 			return loc, err
 		}
 		var a assigning
-		d.cfg.View(func(s *store.Reader) {
+		d.cfg.View(func(s *state.Reader) {
 			sum, ok := s.Session(session)
 			if !ok || sum.Valid {
 				return
@@ -359,7 +359,7 @@ func (d *Director) PlanRebalance(opt RebalanceOptions) Rebalance {
 // locateSession confirms that through the log, because this node may lag.
 func (d *Director) locateSession(ctx context.Context, session string) (*wire.Location, error) {
 	var loc *wire.Location
-	d.cfg.View(func(s *store.Reader) { loc = s.Location(session) })
+	d.cfg.View(func(s *state.Reader) { loc = s.Location(session) })
 	if loc.GetFound() {
 		return loc, nil
 	}

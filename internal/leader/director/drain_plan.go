@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // drainPlan collects the sessions of a drain that begin to move together, by their targets.
@@ -19,7 +19,7 @@ type drainPlan struct {
 // placement is some sessions with one target.
 type placement struct {
 	to       *wire.Owner
-	sessions []store.Summary
+	sessions []state.Summary
 }
 
 // capacityLeft returns how many more sessions the plan may take.
@@ -31,13 +31,13 @@ func (p *drainPlan) capacityLeft() int {
 	return min(sessions, moves)
 }
 
-func (p *drainPlan) add(sum *store.Summary, to *wire.Owner, movesAlone bool) {
+func (p *drainPlan) add(sum *state.Summary, to *wire.Owner, movesAlone bool) {
 	if p.placed == nil {
 		p.placed = map[string]bool{}
 	}
 	p.placed[sum.ID] = true
 	if movesAlone || !p.mayBatch {
-		p.alone = append(p.alone, placement{to, []store.Summary{*sum}})
+		p.alone = append(p.alone, placement{to, []state.Summary{*sum}})
 		return
 	}
 	i := slices.IndexFunc(p.together, func(b placement) bool {
@@ -55,7 +55,7 @@ func (r *run) makeDrainMoves(plan *drainPlan, j *jobRun, nowUS uint64) []*move {
 	var batches, singles []*move
 	for _, p := range slices.Concat(plan.together, plan.alone) {
 		if len(p.sessions) >= batchMin {
-			m := r.newJobMove(j, nowUS, &store.Summary{}, p.to, wire.Reason_REASON_PLANNED_MAINTENANCE, -1)
+			m := r.newJobMove(j, nowUS, &state.Summary{}, p.to, wire.Reason_REASON_PLANNED_MAINTENANCE, -1)
 			m.batch = p.sessions
 			batches = append(batches, m)
 			continue

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -70,10 +70,10 @@ func (e *evacuator) endPass(l lack, isEmpty bool) {
 // for each, and then call endPass.
 func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
 	var workers []*wire.WorkerRow
-	e.d.cfg.View(func(s *store.Reader) { workers = s.Workers() })
+	e.d.cfg.View(func(s *state.Reader) { workers = s.Workers() })
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	before, prefixes := e.since, store.AppsOfActive(workers)
+	before, prefixes := e.since, state.AppsOfActive(workers)
 	e.since = map[lack]time.Duration{}
 	for _, w := range workers {
 		for _, prefix := range prefixes {
@@ -97,7 +97,7 @@ func (e *evacuator) updateLacks(now time.Duration) (due []lack) {
 
 // evacuate tries once to move each session of a type off the node that lacks its app. It reports whether all have left.
 func (e *evacuator) evacuate(ctx context.Context, l lack) (isEmpty bool) {
-	for page := (store.Page{Prefix: l.prefix, Limit: e.d.cfg.AssignBatch}); ctx.Err() == nil; {
+	for page := (state.Page{Prefix: l.prefix, Limit: e.d.cfg.AssignBatch}); ctx.Err() == nil; {
 		placed, last := e.placePage(l, page)
 		page.After = last
 		if last == "" {
@@ -113,20 +113,20 @@ func (e *evacuator) evacuate(ctx context.Context, l lack) (isEmpty bool) {
 			e.move(ctx, placed)
 		}
 	}
-	_, last := e.placePage(l, store.Page{Prefix: l.prefix, Limit: 1})
+	_, last := e.placePage(l, state.Page{Prefix: l.prefix, Limit: 1})
 	return last == ""
 }
 
 // evacuees are sessions that can move to an app now.
 type evacuees struct {
-	sessions  []store.Summary // these may be idle
+	sessions  []state.Summary // these may be idle
 	targets   []*wire.Owner   // one for each of the sessions
 	migrating []string        // the ids of the sessions that have a migration, which the log does not move as idle
 }
 
 // placePage returns the evacuees on a page. last is the page's last id, or "".
-func (e *evacuator) placePage(l lack, page store.Page) (placed evacuees, last string) {
-	e.d.cfg.View(func(s *store.Reader) {
+func (e *evacuator) placePage(l lack, page state.Page) (placed evacuees, last string) {
+	e.d.cfg.View(func(s *state.Reader) {
 		list := s.SessionsOf(l.worker, page)
 		if len(list) == 0 {
 			return
@@ -173,7 +173,7 @@ func (e *evacuator) move(ctx context.Context, placed evacuees) {
 }
 
 // moveIdle is Director.MoveIdle, for one batch of a worker at a time. The log refuses a batch that another has overtaken.
-func (e *evacuator) moveIdle(ctx context.Context, sessions []store.Summary, targets []*wire.Owner) (notIdle []string, err error) {
+func (e *evacuator) moveIdle(ctx context.Context, sessions []state.Summary, targets []*wire.Owner) (notIdle []string, err error) {
 	if len(sessions) == 0 {
 		return nil, nil
 	}
@@ -209,7 +209,7 @@ var errEvacuated = wire.Errorf(wire.Code_NO_APP, "the session's node has lost it
 func (r *run) startEvacuation(m *move) {
 	id := m.req.Session
 	var lacksApp bool
-	r.cfg.View(func(s *store.Reader) {
+	r.cfg.View(func(s *state.Reader) {
 		sum, _ := s.Session(id)
 		lacksApp = sum.Valid && s.LacksApp(s.Worker(sum.Owner.GetWorker()), id)
 	})

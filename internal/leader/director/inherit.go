@@ -4,12 +4,12 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // assignment is a session without a valid owner, and the worker that is to get it.
 type assignment struct {
-	was store.Summary
+	was state.Summary
 	to  *wire.Owner
 }
 
@@ -33,7 +33,7 @@ const inheritMax = min(wire.IdleBatchMax, wire.JobTargetsMax)
 
 // assignCommands returns the commands for assignments, which are sorted by session. The sessions of one lost owner share
 // an Inherit. A sleeping session gets an Assign.
-func (p *placer) assignCommands(s *store.Reader, list []assignment, by string) (cmds []assigning) {
+func (p *placer) assignCommands(s *state.Reader, list []assignment, by string) (cmds []assigning) {
 	open := map[uint64]int{} // by lost incarnation, the index of its last command
 	for _, a := range list {
 		if a.was.Asleep {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A drain moves the sessions that are not idle in batches: one migration for several sessions with one target. A batch
@@ -66,7 +66,7 @@ type batchSelection struct {
 func (r *run) selectAndConfirmBatch(m *move, a migrate.Action) {
 	plan := m.machine.Plan()
 	var source, target *wire.WorkerRow
-	r.cfg.View(func(s *store.Reader) {
+	r.cfg.View(func(s *state.Reader) {
 		source, target = s.Worker(plan.Source.GetWorker()), s.Worker(plan.Target.GetWorker())
 	})
 	ctx := r.moveContext(m, a.Within)
@@ -155,7 +155,7 @@ func (r *run) handleBatchEnd(now time.Duration, m *move) {
 	case 2*record.SessionCount() < len(sessions):
 		j.batches.notBefore = now + batchRest
 	}
-	r.cfg.View(func(s *store.Reader) {
+	r.cfg.View(func(s *state.Reader) {
 		for _, planned := range sessions {
 			if sum, _ := s.Session(planned.GetSession()); sum.Epoch == planned.GetEpoch() {
 				j.batches.leaveAlone(sum.ID)

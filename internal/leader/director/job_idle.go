@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // A drain moves idle sessions in batches, with one commit for each batch (H9). The log shows which
@@ -30,12 +30,12 @@ type idleDrain struct {
 }
 
 // mayBeIdle reports whether a session is left to the batches.
-func (d *idleDrain) mayBeIdle(sum *store.Summary) bool {
+func (d *idleDrain) mayBeIdle(sum *state.Summary) bool {
 	return sum.Attached == 0 && !d.notIdle[sum.ID]
 }
 
 // startBatch starts a batch of up to sessionsMax sessions of drain j, unless a batch is pending.
-func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Reader, p *placer, sessionsMax int) {
+func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *state.Reader, p *placer, sessionsMax int) {
 	if sessionsMax <= 0 || d.pending > 0 || now < d.notBefore {
 		return
 	}
@@ -48,7 +48,7 @@ func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Re
 		Source: &wire.Owner{Worker: source.GetId(), Incarnation: source.GetIncarnation()}, Job: j.row.GetId(),
 		By: wire.Clip(fmt.Sprintf("%s, drain %d by %s", r.requesterName(), j.row.GetId(), j.row.GetBy()), migrate.ByBytesMax),
 	}}
-	page := s.SessionsOf(source.GetId(), store.Page{After: d.cursor, Limit: limit})
+	page := s.SessionsOf(source.GetId(), state.Page{After: d.cursor, Limit: limit})
 	examined := 0
 	for ; examined < len(page) && len(b.cmd.Moves) < sessionsMax; examined++ {
 		sum := &page[examined]
@@ -102,13 +102,13 @@ func (d *idleDrain) finishBatch(r *run, j *jobRun, b *idleBatch) {
 
 // MoveIdle moves sessions of one owner, sorted by id, to the targets of the same index, in one command that belongs
 // to no job. It returns the ids of the sessions that need a migration. Other sessions may have stayed too.
-func (d *Director) MoveIdle(ctx context.Context, sessions []store.Summary, targets []*wire.Owner, by string) (notIdle []string, err error) {
+func (d *Director) MoveIdle(ctx context.Context, sessions []state.Summary, targets []*wire.Owner, by string) (notIdle []string, err error) {
 	r := d.cur.Load()
 	if r == nil {
 		return nil, errNotLeader()
 	}
 	b := &idleBatch{priority: migrate.PriorityDefault, cmd: &wire.MoveIdle{Source: sessions[0].Owner, By: by}}
-	d.cfg.View(func(s *store.Reader) {
+	d.cfg.View(func(s *state.Reader) {
 		b.source = s.Worker(b.cmd.Source.GetWorker())
 		for i := range sessions {
 			b.add(s, &sessions[i], targets[i])
@@ -147,7 +147,7 @@ func (r *run) backOffRefused(j *jobRun, refused []refusedMove) {
 }
 
 // add adds the move of a session, unless the command cannot name another target.
-func (b *idleBatch) add(s *store.Reader, sum *store.Summary, to *wire.Owner) {
+func (b *idleBatch) add(s *state.Reader, sum *state.Summary, to *wire.Owner) {
 	i := slices.IndexFunc(b.targets, func(w *wire.WorkerRow) bool { return w.GetId() == to.GetWorker() })
 	if i < 0 {
 		if i = len(b.targets); i == wire.JobTargetsMax {

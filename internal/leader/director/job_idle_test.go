@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func isIdleBatch(c *wire.Command) bool { return c.GetMoveIdle() != nil }
@@ -33,7 +33,7 @@ func TestDrainMovesIdleSessionsInBatches(t *testing.T) {
 		if batches > 2 || migrations != 600+12 {
 			t.Errorf("%d batches and %d migrations", batches, migrations)
 		}
-		w.view(func(s *store.Reader) {
+		w.view(func(s *state.Reader) {
 			if owned := s.Counts().Owned; owned["n2"] < 450 || owned["n3"] < 450 {
 				t.Errorf("uneven: %v", owned)
 			}

@@ -6,12 +6,12 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // planDrain returns moves off a draining worker that fit into free: first in the order that the
 // worker suggested, then by id the remaining sessions that are not idle.
-func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, free capacity) []*move {
+func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *state.Reader, p *placer, free capacity) []*move {
 	plan := &drainPlan{free: free, mayBatch: j.batches.isAllowed(now)}
 	if left := r.placeInWorkerOrder(plan, j, now, s, p); !left {
 		r.placeInOrderOfID(plan, j, now, s, p)
@@ -21,11 +21,11 @@ func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Rea
 
 // placeInOrderOfID reads only as many sessions as it is likely to need, because it runs whenever a
 // few slots are free.
-func (r *run) placeInOrderOfID(plan *drainPlan, j *jobRun, now time.Duration, s *store.Reader, p *placer) {
+func (r *run) placeInOrderOfID(plan *drainPlan, j *jobRun, now time.Duration, s *state.Reader, p *placer) {
 	id := j.row.GetWorker()
 	for looked := 0; looked < r.cfg.AssignBatch; {
 		want := min(r.cfg.AssignBatch-looked, max(2*plan.capacityLeft(), drainPageMin))
-		page := s.SessionsOf(id, store.Page{After: j.cursor, Limit: want})
+		page := s.SessionsOf(id, state.Page{After: j.cursor, Limit: want})
 		looked += len(page)
 		for i := range page {
 			sum := &page[i]
@@ -49,7 +49,7 @@ func (r *run) placeInOrderOfID(plan *drainPlan, j *jobRun, now time.Duration, s 
 
 // placeDrainedSession adds one session to the plan, unless the session cannot
 // move now. full is true if no worker is eligible.
-func (r *run) placeDrainedSession(plan *drainPlan, j *jobRun, now time.Duration, sum *store.Summary, p *placer) (full bool) {
+func (r *run) placeDrainedSession(plan *drainPlan, j *jobRun, now time.Duration, sum *state.Summary, p *placer) (full bool) {
 	if plan.placed[sum.ID] || !r.mayDrainNow(sum, now) {
 		return false
 	}
@@ -63,7 +63,7 @@ func (r *run) placeDrainedSession(plan *drainPlan, j *jobRun, now time.Duration,
 }
 
 // mayDrainNow reports whether a drain may begin a move of the session.
-func (r *run) mayDrainNow(sum *store.Summary, now time.Duration) bool {
+func (r *run) mayDrainNow(sum *state.Summary, now time.Duration) bool {
 	return sum.Valid && sum.Migration == 0 && !r.isMoving(sum.ID) && r.jobs.backoff[sum.ID].until <= now
 }
 
@@ -74,7 +74,7 @@ const drainPageMin = 16
 // session whose epoch differs from the planned epoch, because the session has moved
 // since. This is how a new leader finds the remaining steps, and why a plan never moves
 // a session twice.
-func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, limit int) []*move {
+func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *state.Reader, p *placer, limit int) []*move {
 	var starts []*move
 	again := j.retries
 	j.retries = nil
@@ -96,7 +96,7 @@ func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 	return starts
 }
 
-func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS uint64, s *store.Reader, p *placer) *move {
+func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS uint64, s *state.Reader, p *placer) *move {
 	step, ok := s.PlanStep(j.row.GetId(), place)
 	if !ok {
 		return nil
@@ -141,7 +141,7 @@ func (j *jobRun) retryStep(place int, at time.Duration) {
 
 // newJobMove returns a move that belongs to job j. place is its index in the plan, or
 // negative for a drain.
-func (r *run) newJobMove(j *jobRun, nowUS uint64, sum *store.Summary, to *wire.Owner, why wire.Reason, place int) *move {
+func (r *run) newJobMove(j *jobRun, nowUS uint64, sum *state.Summary, to *wire.Owner, why wire.Reason, place int) *move {
 	within := r.cfg.MigrationTimeout
 	if at := j.row.GetDeadlineUs(); at != 0 {
 		left := time.Duration(min(at-min(at, nowUS), uint64(migrate.DeadlineMax/time.Microsecond))) * time.Microsecond

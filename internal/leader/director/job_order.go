@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The sessions of one connection are drained one after the other, so that messages to
@@ -37,7 +37,7 @@ type drainOrder struct {
 
 // placeInWorkerOrder fills the plan with sessions in the worker's order. left is true
 // if the order has more sessions, or more pages are expected.
-func (r *run) placeInWorkerOrder(plan *drainPlan, j *jobRun, now time.Duration, s *store.Reader, p *placer) (left bool) {
+func (r *run) placeInWorkerOrder(plan *drainPlan, j *jobRun, now time.Duration, s *state.Reader, p *placer) (left bool) {
 	o := &j.order
 	id := j.row.GetWorker()
 	for looked := 0; len(o.sessions) > 0 && plan.capacityLeft() > 0 && looked < r.cfg.AssignBatch; looked++ {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -99,7 +99,7 @@ func newJobs() jobs {
 // planJobs starts and ends jobs, and returns their next moves. Jobs with a higher
 // priority come first. Jobs of equal priority take turns, so that a drain of a million
 // sessions does not hold up a drain of ten.
-func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Reader) []*move {
+func (r *run) planJobs(now time.Duration, nowUS uint64, s *state.Reader) []*move {
 	d := &r.jobs
 	d.dropExpiredBackoffs(now)
 	r.startMissingDrains(s)
@@ -159,7 +159,7 @@ func (j *jobRun) movesAllowedByPace(now time.Duration) int {
 
 // syncOpenJobs brings runs up to date with the tables, and returns them in the order
 // in which they are served.
-func (r *run) syncOpenJobs(s *store.Reader) []*jobRun {
+func (r *run) syncOpenJobs(s *state.Reader) []*jobRun {
 	d := &r.jobs
 	rows := s.OpenJobs()
 	present := make(map[uint64]bool, len(rows))
@@ -218,7 +218,7 @@ func (d *jobs) applyPauseBudget(open []*jobRun) {
 
 // startMissingDrains starts a drain job for every draining worker that owns sessions
 // but has no job, or whose last job finished before these sessions arrived.
-func (r *run) startMissingDrains(s *store.Reader) {
+func (r *run) startMissingDrains(s *state.Reader) {
 	workers := s.Workers()
 	active := slices.ContainsFunc(workers, func(w *wire.WorkerRow) bool {
 		return w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE
@@ -253,7 +253,7 @@ func (r *run) startMissingDrains(s *store.Reader) {
 
 // endJobOrAllowMoves reports whether a job may begin moves. It ends a job that is finished or
 // past its deadline. If the job only has to wait, j.wait is set to the reason.
-func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer) bool {
+func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *state.Reader, p *placer) bool {
 	j.wait = nil
 	if j.ending {
 		return false
@@ -312,7 +312,7 @@ func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 
 // describeEmptyDrain returns the reason and the failed moves of a drain whose worker has no sessions
 // left. If the worker was lost, a failover has taken the sessions that had not moved or ended.
-func (j *jobRun) describeEmptyDrain(s *store.Reader) (reason string, failed uint64) {
+func (j *jobRun) describeEmptyDrain(s *state.Reader) (reason string, failed uint64) {
 	row := j.row
 	switch lost := s.Worker(row.GetWorker()).GetState() == wire.WorkerState_WORKER_STATE_FENCED; {
 	case lost && row.GetPlanned() > row.GetMoved():
@@ -327,7 +327,7 @@ func (j *jobRun) describeEmptyDrain(s *store.Reader) (reason string, failed uint
 // handleJobWithoutTarget handles a job without an active target. The job fails after a while,
 // so that its caller learns that no node can take the sessions. The drained
 // node stays draining and keeps them.
-func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *store.Reader, code wire.Code, why, advice string) {
+func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *state.Reader, code wire.Code, why, advice string) {
 	if !j.noTarget {
 		j.noTarget, j.noTargetSince = true, now
 	}
@@ -340,7 +340,7 @@ func (r *run) handleJobWithoutTarget(j *jobRun, now time.Duration, s *store.Read
 }
 
 // remainingMoves counts the moves that a job has not made yet.
-func (r *run) remainingMoves(j *jobRun, s *store.Reader) (n uint64) {
+func (r *run) remainingMoves(j *jobRun, s *state.Reader) (n uint64) {
 	if j.row.GetKind() == wire.JobKind_JOB_KIND_DRAIN {
 		return uint64(s.Counts().Owned[j.row.GetWorker()])
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func (w *world) startDrain(worker string, change ...func(*wire.StartJob)) *wire.Job {
@@ -24,7 +24,7 @@ func (w *world) startDrain(worker string, change ...func(*wire.StartJob)) *wire.
 
 // at is the log's last index.
 func (w *world) at() (index uint64) {
-	w.view(func(s *store.Reader) { index = s.Index() })
+	w.view(func(s *state.Reader) { index = s.Index() })
 	return index
 }
 
@@ -34,7 +34,7 @@ func (w *world) startRebalance(plan Rebalance) *wire.Job {
 }
 
 func (w *world) job(id uint64) (j *wire.Job) {
-	w.view(func(s *store.Reader) { j = s.Job(id) })
+	w.view(func(s *state.Reader) { j = s.Job(id) })
 	return j
 }
 
@@ -323,7 +323,7 @@ func TestJobKeepsPauseBudget(t *testing.T) {
 			ends = append(ends, end)
 		}
 		var id uint64
-		w.view(func(s *store.Reader) { id = s.Jobs(1)[0].GetId() })
+		w.view(func(s *state.Reader) { id = s.Jobs(1)[0].GetId() })
 		j := w.over(id)
 		w.expect(j, jobDone, sessions)
 		if p99 := wire.PauseQuantile(j, 0.99); p99 > uint64(budget/time.Microsecond) {

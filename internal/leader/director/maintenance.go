@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // expiryTickMin is the minimum interval between Tick commands, which only advance log time, if
@@ -45,7 +45,7 @@ type maintenance struct {
 // queueAssignments assigns the next batch of ownerless sessions. Sessions that had a client
 // or have an alarm come first, with no delay between batches, because clients are
 // waiting. The other sessions follow at one batch per scan. nowUS is log time.
-func (r *run) queueAssignments(nowUS uint64, s *store.Reader) {
+func (r *run) queueAssignments(nowUS uint64, s *state.Reader) {
 	k := &r.maint
 	if k.assigning || nowUS < s.AssignAfterUS() || s.Cells().Recovering() {
 		return
@@ -69,7 +69,7 @@ func (r *run) queueAssignments(nowUS uint64, s *store.Reader) {
 
 // nextOwnerless returns the next batch of ownerless sessions. urgent is set if they are in use, and more if further
 // sessions may follow.
-func (k *maintenance) nextOwnerless(s *store.Reader, t *Tunables) (lost []store.Summary, urgent, more bool) {
+func (k *maintenance) nextOwnerless(s *state.Reader, t *Tunables) (lost []state.Summary, urgent, more bool) {
 	// A large failover begins with the sessions whose callers are probably waiting.
 	if k.attachedAfter == "" && !k.tookRecent && s.Counts().Ownerless > t.AssignBatch {
 		if lost = s.RecentOwnerlessSessions(); len(lost) > 0 {
@@ -79,11 +79,11 @@ func (k *maintenance) nextOwnerless(s *store.Reader, t *Tunables) (lost []store.
 	}
 	k.tookRecent = false
 	after, limit := &k.attachedAfter, t.AttachedBatch
-	lost = s.OwnerlessSessionsInUse(store.Page{After: *after, Limit: limit})
+	lost = s.OwnerlessSessionsInUse(state.Page{After: *after, Limit: limit})
 	urgent = len(lost) > 0 || *after != ""
 	if !urgent {
 		after, limit = &k.detachedAfter, t.AssignBatch
-		lost = s.OwnerlessSessions(store.Page{After: *after, Limit: limit})
+		lost = s.OwnerlessSessions(state.Page{After: *after, Limit: limit})
 	}
 	// A short batch ends this round. The next round starts from the beginning and finds
 	// new sessions and refused assignments.
@@ -95,7 +95,7 @@ func (k *maintenance) nextOwnerless(s *store.Reader, t *Tunables) (lost []store.
 }
 
 // queueWakeups assigns the next batch of sleeping sessions that have a message, or a timer that is due soon (D6).
-func (r *run) queueWakeups(nowUS uint64, s *store.Reader) {
+func (r *run) queueWakeups(nowUS uint64, s *state.Reader) {
 	k := &r.maint
 	if k.waking || nowUS < s.AssignAfterUS() || s.Cells().Recovering() {
 		return
@@ -129,12 +129,12 @@ func (r *run) queueLagReports(workers []*wire.WorkerRow) {
 // assignOwnerlessNow assigns the next batch of ownerless sessions without waiting for a scan.
 func (r *run) assignOwnerlessNow() {
 	nowUS := r.cfg.NowUS()
-	r.cfg.View(func(s *store.Reader) { r.queueAssignments(nowUS, s) })
+	r.cfg.View(func(s *state.Reader) { r.queueAssignments(nowUS, s) })
 	r.flushMaintenance()
 }
 
 // planAssignments places sessions that have no valid owner.
-func (r *run) planAssignments(s *store.Reader, lost []store.Summary) []proposal {
+func (r *run) planAssignments(s *state.Reader, lost []state.Summary) []proposal {
 	p := newAssigner(s, r.cfg.Alive, r.cfg.Placement)
 	if err := p.checkAnyEligible(); err != nil {
 		r.warnOnce("sessions without an owner cannot be given one", err)
@@ -160,7 +160,7 @@ func (r *run) planAssignments(s *store.Reader, lost []store.Summary) []proposal 
 // queueExpiries proposes the expiry of the next batch of sessions past their TTL. For a while
 // after an election only the sessions expire whose TTL passed during an outage, so that clients
 // that returned in time but found no leader can retry.
-func (r *run) queueExpiries(now time.Duration, s *store.Reader) {
+func (r *run) queueExpiries(now time.Duration, s *state.Reader) {
 	k := &r.maint
 	if k.expiring {
 		return
@@ -197,7 +197,7 @@ func (r *run) queueExpiries(now time.Duration, s *store.Reader) {
 //
 // An idle cluster commits log time too: the next leader continues from the log, and some
 // deadlines, such as open tokens' deadlines, are in no table.
-func (r *run) queueTickIfDue(now time.Duration, nowUS uint64, s *store.Reader) {
+func (r *run) queueTickIfDue(now time.Duration, nowUS uint64, s *state.Reader) {
 	k := &r.maint
 	at, pending := s.NextDeadline()
 	drop, keys := s.NextKeyringExpiry() // a week away, so a regular scan is soon enough

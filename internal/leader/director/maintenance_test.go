@@ -15,7 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func isAssign(c *wire.Command) bool { return c.GetAssign() != nil || c.GetInherit() != nil }
@@ -39,8 +39,8 @@ func isBegin(c *wire.Command) bool { return c.GetBegin() != nil }
 func isFence(c *wire.Command) bool { return c.GetFenceWorker() != nil }
 
 func (w *world) owned() map[string]int {
-	var c store.Counts
-	w.view(func(s *store.Reader) { c = s.Counts() })
+	var c state.Counts
+	w.view(func(s *state.Reader) { c = s.Counts() })
 	return c.Owned
 }
 
@@ -358,8 +358,8 @@ func TestReassignmentServesClientsFirst(t *testing.T) {
 		late := time.Duration(0)
 		w.setRefuse(func(c *wire.Command) error {
 			for _, id := range inheritedSessions(c) {
-				var sum store.Summary
-				w.view(func(s *store.Reader) { sum, _ = s.Session(id) })
+				var sum state.Summary
+				w.view(func(s *state.Reader) { sum, _ = s.Session(id) })
 				switch now := w.Now(); {
 				case sum.Attached == 0:
 					late = now
@@ -446,7 +446,7 @@ func TestMassExpiryStallsNobody(t *testing.T) {
 		})
 		defer end()
 		left := func() (n int) {
-			w.view(func(s *store.Reader) { n = s.Counts().Sessions })
+			w.view(func(s *state.Reader) { n = s.Counts().Sessions })
 			return n
 		}
 		time.Sleep(time.Hour + 1500*time.Millisecond - w.Now())
@@ -611,7 +611,7 @@ func TestExpiry(t *testing.T) {
 		}
 		w.open("attached", "n1", true)
 		count := func() (n int) {
-			w.view(func(s *store.Reader) { n = s.Counts().Sessions })
+			w.view(func(s *state.Reader) { n = s.Counts().Sessions })
 			return n
 		}
 		time.Sleep(opened + time.Hour - time.Second - w.Now())
@@ -657,7 +657,7 @@ func TestManyKeysExpireAtOnce(t *testing.T) {
 			keys  int
 		}{{4 * time.Second, 20_000}, {3 * time.Second, 0}} {
 			time.Sleep(step.after)
-			w.view(func(s *store.Reader) {
+			w.view(func(s *state.Reader) {
 				if keys, _ := s.KeyCount(); keys != step.keys {
 					t.Errorf("%d keys at %v, want %d", keys, w.Now(), step.keys)
 				}

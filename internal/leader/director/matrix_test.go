@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The director dies at each step, and another takes over: the move ends as the
@@ -141,7 +141,7 @@ func TestTwoDirectors(t *testing.T) {
 		for i := range sessions {
 			row := w.row(fmt.Sprint("s", i))
 			var valid bool
-			w.view(func(s *store.Reader) { valid = s.IsValidOwner(row.GetOwner()) })
+			w.view(func(s *state.Reader) { valid = s.IsValidOwner(row.GetOwner()) })
 			if !valid || row.GetMigration() != 0 {
 				t.Errorf("s%d: %v", i, row)
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // move is a migrate.Move together with the director's bookkeeping for it.
@@ -25,7 +25,7 @@ type move struct {
 	began     stamp       // the pacer's counts of adjustments when the move began
 	holdsSlot bool        // the move occupies a slot of its job for each of its sessions
 	// batch holds the sessions that were planned for a batch. It is nil for a move of req.Session.
-	batch []store.Summary
+	batch []state.Summary
 	// evacuations holds the evacuations of this move's sessions, which start when it has ended.
 	evacuations []*move
 
@@ -194,7 +194,7 @@ func (r *run) runAction(m *move, a migrate.Action) {
 	case migrate.ActObserve:
 		var in migrate.Input
 		var changed bool
-		r.cfg.View(func(s *store.Reader) { in, changed = m.observedInput(s) })
+		r.cfg.View(func(s *state.Reader) { in, changed = m.observedInput(s) })
 		if changed {
 			r.stepMove(m, in)
 		}
@@ -297,7 +297,7 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	mig := m.machine.Migration()
 	var source, target *wire.WorkerRow
 	var sourceCell *uint32
-	r.cfg.View(func(s *store.Reader) {
+	r.cfg.View(func(s *state.Reader) {
 		if foreign, _ := s.Cells().ForeignWorker(mig.GetTarget().GetWorker()); foreign != nil {
 			sourceCell = proto.Uint32(s.Cells().ID())
 		}
@@ -400,11 +400,11 @@ func (r *run) resolveMovePlan(m *move) (plan *migrate.Plan, err error) {
 	if m.batch != nil {
 		return &migrate.Plan{Source: m.batch[0].Owner, Target: m.to}, nil // selectAndConfirmBatch checks the sessions
 	}
-	r.cfg.View(func(s *store.Reader) { plan, err = r.resolveMovePlanIn(m, s) })
+	r.cfg.View(func(s *state.Reader) { plan, err = r.resolveMovePlanIn(m, s) })
 	return plan, err
 }
 
-func (r *run) resolveMovePlanIn(m *move, s *store.Reader) (*migrate.Plan, error) {
+func (r *run) resolveMovePlanIn(m *move, s *state.Reader) (*migrate.Plan, error) {
 	sum, ok := s.Session(m.req.Session)
 	if !ok {
 		code := s.Location(m.req.Session).GetGone()
@@ -439,7 +439,7 @@ func (r *run) resolveMovePlanIn(m *move, s *store.Reader) (*migrate.Plan, error)
 
 // resolveTarget finds the worker that a request names by id or name, or places the
 // session if it names none.
-func (r *run) resolveTarget(m *move, s *store.Reader, sum *store.Summary) (*wire.Owner, error) {
+func (r *run) resolveTarget(m *move, s *state.Reader, sum *state.Summary) (*wire.Owner, error) {
 	if m.req.Target == "" {
 		p := newPlacer(s, r.cfg.Alive, nil)
 		p.policy = r.cfg.Placement
@@ -481,7 +481,7 @@ func (r *run) resolveTarget(m *move, s *store.Reader, sum *store.Summary) (*wire
 }
 
 // findOrphanedMigrations returns the begun or pivoted migrations that this director is not running.
-func (r *run) findOrphanedMigrations(s *store.Reader) []*wire.Migration {
+func (r *run) findOrphanedMigrations(s *state.Reader) []*wire.Migration {
 	ours := make(map[string]bool, len(r.moves))
 	for m := range r.moves {
 		// Match by nonce, because a move has no id while its Begin is pending.
@@ -499,7 +499,7 @@ type observation struct {
 // observeMoves returns an input for each move whose migration has pivoted or ended in
 // the applied state. The caller processes them outside View, because a step may call
 // View itself.
-func (r *run) observeMoves(s *store.Reader) []observation {
+func (r *run) observeMoves(s *state.Reader) []observation {
 	var all []observation
 	for m := range r.moves {
 		if in, changed := m.observedInput(s); changed {
@@ -512,9 +512,9 @@ func (r *run) observeMoves(s *store.Reader) []observation {
 
 // observedInput returns the InObserved input for a move. It returns false if the migration is
 // still in phase BEGUN, or if s has not yet applied its BeginMigration.
-func (m *move) observedInput(s *store.Reader) (in migrate.Input, changed bool) {
+func (m *move) observedInput(s *state.Reader) (in migrate.Input, changed bool) {
 	mig := m.machine.Migration()
-	if mig == nil || s.Index() < mig.GetId()>>store.PositionBits {
+	if mig == nil || s.Index() < mig.GetId()>>state.PositionBits {
 		return in, false
 	}
 	if s.MigrationPhase(mig.GetId()) == wire.Phase_PHASE_BEGUN {

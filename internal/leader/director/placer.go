@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // placer places a batch of sessions using one view of the workers. It updates the loads
@@ -24,7 +24,7 @@ type placer struct {
 
 // newPlacer returns a placer for the workers in s. A worker is eligible if it is
 // active, gossip does not report it dead, and avoid does not exclude it.
-func newPlacer(s *store.Reader, alive func(string) (bool, bool), avoid func(id string) bool) *placer {
+func newPlacer(s *state.Reader, alive func(string) (bool, bool), avoid func(id string) bool) *placer {
 	counts := s.Counts()
 	p := &placer{
 		workers:   migrate.Candidates(s.Workers()),
@@ -51,7 +51,7 @@ func newPlacer(s *store.Reader, alive func(string) (bool, bool), avoid func(id s
 // newAssigner is newPlacer for sessions without a valid owner. If no worker is active,
 // it falls back to live workers whose drain has finished, and then to workers that are
 // still draining. Workers that are shutting down are never eligible.
-func newAssigner(s *store.Reader, alive func(string) (bool, bool), policy wire.Placement) *placer {
+func newAssigner(s *state.Reader, alive func(string) (bool, bool), policy wire.Placement) *placer {
 	p := newPlacer(s, alive, nil)
 	p.policy = policy
 	if p.active > 0 {
@@ -86,7 +86,7 @@ func newAssigner(s *store.Reader, alive func(string) (bool, bool), policy wire.P
 // is eligible. A session that had a client goes to its successor, where the client may
 // be waiting, unless the successor is full. Other sessions are placed by the policy,
 // possibly on the old owner's new incarnation.
-func (p *placer) chooseNextOwner(sum *store.Summary) *wire.Owner {
+func (p *placer) chooseNextOwner(sum *state.Summary) *wire.Owner {
 	from := sum.Owner.GetWorker()
 	p.addLoad(from, -1)
 	i, ok, suited := -1, false, p.suitedFor(sum)
@@ -109,7 +109,7 @@ func (p *placer) chooseNextOwner(sum *store.Summary) *wire.Owner {
 }
 
 // suitedFor returns the workers, of which only those that can serve the session are eligible.
-func (p *placer) suitedFor(sum *store.Summary) []migrate.Candidate {
+func (p *placer) suitedFor(sum *state.Summary) []migrate.Candidate {
 	return migrate.Suited(p.workers, sum.ID, sum.StateVersion)
 }
 
@@ -124,7 +124,7 @@ func errNoApp(session, target string) *wire.Error {
 }
 
 // errStateTooNew returns the error for a session that no active worker can read.
-func errStateTooNew(sum *store.Summary) *wire.Error {
+func errStateTooNew(sum *state.Summary) *wire.Error {
 	return wire.Errorf(
 		wire.Code_STATE_TOO_NEW,
 		"session %q has state version %d, and no node that takes sessions can read that: start a build with this version",
@@ -148,7 +148,7 @@ func (p *placer) loadBound(i int, workers []migrate.Candidate) int {
 
 // placeElsewhere chooses a worker other than from, or returns nil if none is eligible and can serve
 // the session. A session stays with the last app for it, unless that worker is about to stop.
-func (p *placer) placeElsewhere(sum *store.Summary, from string) *wire.Owner {
+func (p *placer) placeElsewhere(sum *state.Summary, from string) *wire.Owner {
 	if i, ok := p.index[from]; ok {
 		was := p.workers[i].Eligible
 		p.workers[i].Eligible = false
@@ -170,7 +170,7 @@ func (p *placer) holdsApp(worker, session string) bool {
 }
 
 // explainStay returns why placeElsewhere has found no worker for a session.
-func (p *placer) explainStay(sum *store.Summary, from string) *wire.Error {
+func (p *placer) explainStay(sum *state.Summary, from string) *wire.Error {
 	isOther := func(c migrate.Candidate) bool { return c.Eligible && c.ID != from }
 	switch {
 	case !slices.ContainsFunc(p.workers, isOther):
@@ -182,7 +182,7 @@ func (p *placer) explainStay(sum *store.Summary, from string) *wire.Error {
 }
 
 // avoidIfPossible makes the worker with an id or a name ineligible, unless no other is eligible.
-func (p *placer) avoidIfPossible(s *store.Reader, worker string) {
+func (p *placer) avoidIfPossible(s *state.Reader, worker string) {
 	for i, w := range s.Workers() {
 		if worker != "" && (w.GetId() == worker || w.GetName() == worker) && p.workers[i].Eligible && p.eligible > 1 {
 			p.workers[i].Eligible = false
@@ -215,7 +215,7 @@ func (p *placer) checkAnyEligible() error {
 }
 
 // assignCommand returns the command that gives the session of sum to worker to.
-func (p *placer) assignCommand(s *store.Reader, sum *store.Summary, to *wire.Owner, by string) *wire.Command {
+func (p *placer) assignCommand(s *state.Reader, sum *state.Summary, to *wire.Owner, by string) *wire.Command {
 	reason, ended := ownerlessReason(s, sum.Owner)
 	return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
 		Session: sum.ID, Replaces: sum.Epoch, Owner: to, Reason: reason, ProcessEnded: ended, By: by,
@@ -225,11 +225,11 @@ func (p *placer) assignCommand(s *store.Reader, sum *store.Summary, to *wire.Own
 
 // ownerlessReason returns the reason for a reassignment, for the session's history, and
 // whether the process of its owner o is known to have ended.
-func ownerlessReason(s *store.Reader, o *wire.Owner) (reason string, ended bool) {
+func ownerlessReason(s *state.Reader, o *wire.Owner) (reason string, ended bool) {
 	w := s.Worker(o.GetWorker())
 	switch {
 	case o.GetWorker() == "":
-		return store.ReasonWoken, false
+		return state.ReasonWoken, false
 	case w == nil:
 		return "owner unknown", false
 	case w.GetIncarnation() != o.GetIncarnation():

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // RebalanceOptions are the parameters of a rebalance.
@@ -47,9 +47,9 @@ const planPage = 256
 // of them elsewhere, because each move pauses a client.
 //
 // PlanRebalance calls view many times. A million sessions take seconds.
-func PlanRebalance(view func(func(*store.Reader)), alive func(string) (bool, bool), opt RebalanceOptions) Rebalance {
+func PlanRebalance(view func(func(*state.Reader)), alive func(string) (bool, bool), opt RebalanceOptions) Rebalance {
 	var p *placer
-	view(func(s *store.Reader) { p = newPlacer(s, alive, nil) })
+	view(func(s *state.Reader) { p = newPlacer(s, alive, nil) })
 	b := newBalancer(view, p, opt)
 	b.planMoves(true)
 	b.planMoves(false)
@@ -57,7 +57,7 @@ func PlanRebalance(view func(func(*store.Reader)), alive func(string) (bool, boo
 }
 
 // newBalancer returns a balancer with an empty plan for the eligible workers of p.
-func newBalancer(view func(func(*store.Reader)), p *placer, opt RebalanceOptions) *balancer {
+func newBalancer(view func(func(*state.Reader)), p *placer, opt RebalanceOptions) *balancer {
 	p.policy = opt.Policy
 	b := &balancer{
 		view:     view,
@@ -100,7 +100,7 @@ func (b *balancer) result() Rebalance {
 const moveBytes = 24
 
 type balancer struct {
-	view         func(func(*store.Reader))
+	view         func(func(*state.Reader))
 	p            *placer
 	loads, quota []int
 	moves        []PlannedMove
@@ -129,8 +129,8 @@ func (b *balancer) planMoves(preferredOnly bool) {
 	for from := range b.p.workers {
 		w := &b.p.workers[from]
 		for after := ""; w.Eligible && b.loads[from] > b.quota[from] && !b.isPlanFull(); {
-			var page []store.Summary
-			b.view(func(s *store.Reader) { page = s.SessionsOf(w.ID, store.Page{After: after, Limit: planPage}) })
+			var page []state.Summary
+			b.view(func(s *state.Reader) { page = s.SessionsOf(w.ID, state.Page{After: after, Limit: planPage}) })
 			for i := range page {
 				if b.loads[from] <= b.quota[from] || b.isPlanFull() {
 					break
@@ -145,7 +145,7 @@ func (b *balancer) planMoves(preferredOnly bool) {
 	}
 }
 
-func (b *balancer) considerSession(from int, sum *store.Summary, preferredOnly bool) {
+func (b *balancer) considerSession(from int, sum *state.Summary, preferredOnly bool) {
 	if !sum.Valid || sum.Migration != 0 || b.taken[sum.ID] {
 		return
 	}
@@ -186,7 +186,7 @@ func (b *balancer) preferredWorker(session string) int {
 }
 
 // chooseTarget chooses, by the policy, among the workers that are below their quota.
-func (b *balancer) chooseTarget(sum *store.Summary) (int, bool) {
+func (b *balancer) chooseTarget(sum *state.Summary) (int, bool) {
 	open := make([]migrate.Candidate, len(b.p.workers))
 	copy(open, b.p.suitedFor(sum))
 	any := false

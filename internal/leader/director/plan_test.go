@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func TestPolicyNames(t *testing.T) {
@@ -119,7 +119,7 @@ func TestPlanRebalanceIsNoPause(t *testing.T) {
 		w.open(fmt.Sprintf("s%04d", i), "n1", false)
 	}
 	views := 0
-	view := func(fn func(*store.Reader)) {
+	view := func(fn func(*state.Reader)) {
 		views++
 		w.view(fn)
 	}

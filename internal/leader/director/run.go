@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // scansPerPeriod is the maximum number of scans per ScanEvery that RequestScan can cause.
@@ -227,7 +227,7 @@ func (r *run) nextRefillTime() time.Duration { return r.lastRefill + r.cfg.ScanE
 func (r *run) refillJobs(now time.Duration) {
 	var starts []*move
 	nowUS := r.cfg.NowUS()
-	r.cfg.View(func(s *store.Reader) { starts = r.planJobs(now, nowUS, s) })
+	r.cfg.View(func(s *state.Reader) { starts = r.planJobs(now, nowUS, s) })
 	r.beginJobMoves(starts)
 }
 
@@ -259,7 +259,7 @@ func (r *run) scanStore(now time.Duration) {
 	var seen []observation
 	var starts []*move
 	nowUS := r.cfg.NowUS()
-	r.cfg.View(func(s *store.Reader) {
+	r.cfg.View(func(s *state.Reader) {
 		orphans = r.findOrphanedMigrations(s)
 		seen = r.observeMoves(s)
 		workers, r.maint.lease = s.Workers(), s.LeaseDuration()

@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // SpreadingBy is the requester of the rebalances that a Spreader starts.
@@ -41,7 +41,7 @@ type SpreaderConfig struct {
 	Off    bool
 	Tuning wire.TuningSource
 
-	View func(fn func(*store.Reader))
+	View func(fn func(*state.Reader))
 	// Propose commits commands, and returns a result for each.
 	Propose func(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
 	// Alive is gossip's view of a worker.
@@ -92,7 +92,7 @@ func (t *spreadTerm) step(ctx context.Context) {
 	now := t.cfg.Clock.Now()
 	var open *wire.Job
 	var obstacle error
-	t.cfg.View(func(s *store.Reader) {
+	t.cfg.View(func(s *state.Reader) {
 		open, obstacle = SpreadingJob(s), findSpreadObstacle(s)
 		t.judgeEndedJob(s)
 		t.observeWorkers(s, now)
@@ -126,7 +126,7 @@ func (t *spreadTerm) step(ctx context.Context) {
 }
 
 // SpreadingJob returns the open job that a Spreader has started, or nil.
-func SpreadingJob(s *store.Reader) *wire.Job {
+func SpreadingJob(s *state.Reader) *wire.Job {
 	for _, j := range s.OpenJobs() {
 		if isSpreadingJob(j) {
 			return j
@@ -141,7 +141,7 @@ func isSpreadingJob(j *wire.Job) bool {
 
 // findSpreadObstacle returns the reason why sessions must not be spread now, as far as the replicated
 // state shows it, or nil.
-func findSpreadObstacle(s *store.Reader) error {
+func findSpreadObstacle(s *state.Reader) error {
 	if slices.ContainsFunc(s.OpenJobs(), func(j *wire.Job) bool { return !isSpreadingJob(j) }) {
 		return errors.New("a drain or a rebalance is under way")
 	}
@@ -158,7 +158,7 @@ func findSpreadObstacle(s *store.Reader) error {
 }
 
 // observeWorkers restarts the quiet period if the active workers have changed.
-func (t *spreadTerm) observeWorkers(s *store.Reader, now time.Duration) {
+func (t *spreadTerm) observeWorkers(s *state.Reader, now time.Duration) {
 	var active []uint64
 	for _, w := range s.Workers() {
 		if w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
@@ -173,7 +173,7 @@ func (t *spreadTerm) observeWorkers(s *store.Reader, now time.Duration) {
 
 // judgeEndedJob sets the wait for the next job once the last job has ended. A job moves few of its
 // sessions if the application rejects the moves, or if an operator cancels it.
-func (t *spreadTerm) judgeEndedJob(s *store.Reader) {
+func (t *spreadTerm) judgeEndedJob(s *state.Reader) {
 	j := s.Job(t.job)
 	if j.GetState() == wire.JobState_JOB_STATE_RUNNING || j.GetState() == wire.JobState_JOB_STATE_PAUSED || j == nil {
 		return
@@ -191,7 +191,7 @@ func (t *spreadTerm) backOff() { t.wait = min(max(2*t.wait, time.Minute), spread
 // newBalancer returns a balancer for the present loads of all workers but excluded.
 func (t *spreadTerm) newBalancer(excluded []string) *balancer {
 	var p *placer
-	t.cfg.View(func(s *store.Reader) {
+	t.cfg.View(func(s *state.Reader) {
 		p = newPlacer(s, t.cfg.Alive, func(id string) bool { return slices.Contains(excluded, id) })
 	})
 	return newBalancer(t.cfg.View, p, RebalanceOptions{Policy: t.cfg.Placement, MovesMax: spreadJobSeconds * spreadRate(p.sessions)})

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -65,17 +65,17 @@ type sessionSearch struct {
 	now       time.Time
 	idleFirst bool // sessions with a client are only a fallback
 
-	preferred, fallback []store.Summary
+	preferred, fallback []state.Summary
 }
 
 // run returns up to want sessions, the preferred sessions first. It leaves the cursor at the
 // last session that it returns.
-func (c *sessionSearch) run(view func(func(*store.Reader))) []store.Summary {
+func (c *sessionSearch) run(view func(func(*state.Reader))) []state.Summary {
 	var left int
-	view(func(s *store.Reader) { left = min(s.Counts().Owned[c.worker], spreadScanMax) })
+	view(func(s *state.Reader) { left = min(s.Counts().Owned[c.worker], spreadScanMax) })
 	for after, more := c.cursor, true; more && left > 0 && len(c.preferred) < c.want; {
-		view(func(s *store.Reader) {
-			page := s.SessionsOf(c.worker, store.Page{After: after, Limit: min(left, planPage)})
+		view(func(s *state.Reader) {
+			page := s.SessionsOf(c.worker, state.Page{After: after, Limit: min(left, planPage)})
 			for i := range page {
 				c.consider(s, &page[i])
 			}
@@ -95,7 +95,7 @@ func (c *sessionSearch) run(view func(func(*store.Reader))) []store.Summary {
 	return found
 }
 
-func (c *sessionSearch) consider(s *store.Reader, sum *store.Summary) {
+func (c *sessionSearch) consider(s *state.Reader, sum *state.Summary) {
 	list := &c.preferred
 	if c.idleFirst && sum.Attached > 0 {
 		list = &c.fallback

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // spreading is a world with a director and a spreader.
@@ -52,8 +52,8 @@ func withSpreading(t *testing.T, sessions int, test func(w *spreading)) {
 	})
 }
 
-func (w *spreading) counts() (c store.Counts) {
-	w.view(func(s *store.Reader) { c = s.Counts() })
+func (w *spreading) counts() (c state.Counts) {
+	w.view(func(s *state.Reader) { c = s.Counts() })
 	return c
 }
 
@@ -67,7 +67,7 @@ func (w *spreading) expectAfter(d time.Duration, n1, n2, n3 int) {
 }
 
 func (w *spreading) jobs() (list []*wire.Job) {
-	w.view(func(s *store.Reader) { list = s.Jobs(100) })
+	w.view(func(s *state.Reader) { list = s.Jobs(100) })
 	return list
 }
 
@@ -149,7 +149,7 @@ func TestSpreadingLeavesRequestedMoves(t *testing.T) {
 		}
 		w.expectAfter(5*time.Minute, 0, 60, 0)
 		var b *balancer
-		w.view(func(s *store.Reader) { b = newBalancer(w.view, newPlacer(s, w.alive, nil), RebalanceOptions{}) })
+		w.view(func(s *state.Reader) { b = newBalancer(w.view, newPlacer(s, w.alive, nil), RebalanceOptions{}) })
 		if plan := planSpreading(b, map[string]string{}, time.Now().Add(requestedMoveHold), true); len(plan.Moves) != 40 {
 			t.Errorf("%d moves after the hold", len(plan.Moves))
 		}

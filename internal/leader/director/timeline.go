@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // failoversMax bounds the failovers that a director remembers.
@@ -102,7 +102,7 @@ func (t *timeline) recordFence(worker string, incarnation uint64) {
 }
 
 // recordAssignment records a successful reassignment. requested is set if a caller waits for it.
-func (t *timeline) recordAssignment(was store.Summary, requested bool, res *wire.Result) {
+func (t *timeline) recordAssignment(was state.Summary, requested bool, res *wire.Result) {
 	if was.Asleep || res.GetCode() != wire.Code_OK || res.GetDuplicate() {
 		return
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var testCluster = []byte("0123456789abcdef")
@@ -168,7 +168,7 @@ func (p promises) Own(incarnation uint64) lease.Promise {
 
 func (p promises) Ask(_ context.Context, a lease.Request) (lease.Promise, error) {
 	id := ""
-	p.w.view(func(s *store.Reader) {
+	p.w.view(func(s *state.Reader) {
 		for _, r := range s.Workers() {
 			if r.GetIncarnation() == a.Incarnation {
 				id = r.GetId()
@@ -213,7 +213,7 @@ func (w *world) register(id string) {
 }
 
 func (w *world) worker(id string) (row *wire.WorkerRow) {
-	w.view(func(s *store.Reader) { row = s.Worker(id) })
+	w.view(func(s *state.Reader) { row = s.Worker(id) })
 	return row
 }
 
@@ -234,11 +234,11 @@ func (w *world) nowUS() uint64 { return uint64(w.Now() / time.Microsecond) }
 
 // logTimeUS locks the state, as the real NowUS does, so it would deadlock inside view.
 func (w *world) logTimeUS() (us uint64) {
-	w.view(func(*store.Reader) { us = w.nowUS() })
+	w.view(func(*state.Reader) { us = w.nowUS() })
 	return us
 }
 
-func (w *world) view(fn func(*store.Reader)) { w.log.View(fn) }
+func (w *world) view(fn func(*state.Reader)) { w.log.View(fn) }
 
 // apply commits commands that come from elsewhere, and returns when the directors know of them.
 func (w *world) apply(cmds []*wire.Command) []*wire.Result {
@@ -246,7 +246,7 @@ func (w *world) apply(cmds []*wire.Command) []*wire.Result {
 	return w.log.Commit(cmds...)
 }
 
-func (w *world) nudgeDirectors(events []store.Event) {
+func (w *world) nudgeDirectors(events []state.Event) {
 	if len(events) == 0 {
 		return
 	}
@@ -266,7 +266,7 @@ func (w *world) stopNudging() {
 }
 
 // checkEpochs checks that epochs rise, whatever the commands.
-func (w *world) checkEpochs(_ []*wire.Command, results []*wire.Result, _ *store.Reader) {
+func (w *world) checkEpochs(_ []*wire.Command, results []*wire.Result, _ *state.Reader) {
 	for _, res := range results {
 		if row := res.GetRow(); row != nil && res.GetCode() == wire.Code_OK && !res.GetDuplicate() {
 			if row.GetEpoch() < w.epochs[row.GetId()] {
@@ -348,7 +348,7 @@ func (w *world) openCommand(id, owner string) *wire.Command {
 func clientOf(session string) []byte { return fmt.Appendf(nil, "%16.16s", session) }
 
 func (w *world) row(id string) (row *wire.SessionRow) {
-	w.view(func(s *store.Reader) { row = s.Row(id) })
+	w.view(func(s *state.Reader) { row = s.Row(id) })
 	return row
 }
 
@@ -446,7 +446,7 @@ func (w *world) Invite(ctx context.Context, to *wire.WorkerRow, req *wire.Invite
 		m := req.GetMigration()
 		b := migrate.BindingOf(testCluster, m)
 		var stored *wire.Migration
-		w.view(func(s *store.Reader) { stored = s.Migration(m.GetId()) })
+		w.view(func(s *state.Reader) { stored = s.Migration(m.GetId()) })
 		if err := migrate.CheckToken(migrate.Token(req.GetToken()), b, stored, w.nowUS()); err != nil {
 			return err
 		}
@@ -466,7 +466,7 @@ func (w *world) clients(session string) (clients [][]byte) {
 func (w *world) AwaitWarm(ctx context.Context, to *wire.WorkerRow, req *wire.WarmReq) (resp *wire.WarmResp, err error) {
 	err = w.call(ctx, "warm", func() error {
 		var m *wire.Migration
-		w.view(func(s *store.Reader) { m = s.Migration(req.GetMigration()) })
+		w.view(func(s *state.Reader) { m = s.Migration(req.GetMigration()) })
 		resp = &wire.WarmResp{Clients: w.clients(m.GetSession())}
 		return nil
 	})
@@ -572,7 +572,7 @@ func (w *world) quiet() {
 	for range 400 {
 		time.Sleep(100 * time.Millisecond)
 		var open, lost int
-		w.view(func(s *store.Reader) { open, lost = len(s.ActiveMigrations()), s.Counts().Ownerless })
+		w.view(func(s *state.Reader) { open, lost = len(s.ActiveMigrations()), s.Counts().Ownerless })
 		if open == 0 && lost == 0 {
 			return
 		}
@@ -581,12 +581,12 @@ func (w *world) quiet() {
 }
 
 func (w *world) active() (list []*wire.Migration) {
-	w.view(func(s *store.Reader) { list = s.ActiveMigrations() })
+	w.view(func(s *state.Reader) { list = s.ActiveMigrations() })
 	return list
 }
 
 func (w *world) history(limit int) (list []*wire.Migration) {
-	w.view(func(s *store.Reader) { list = s.Migrations(limit) })
+	w.view(func(s *state.Reader) { list = s.Migrations(limit) })
 	return list
 }
 

@@ -22,7 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Worker is the part of worker.Worker that a Service uses.
@@ -36,7 +36,7 @@ type Config struct {
 	Name   string // this node's name
 	Worker Worker
 	Gate   *admission.CallerGate
-	View   func(func(*store.Reader))
+	View   func(func(*state.Reader))
 	Roster *roster.Roster
 	Cells  *cells.Client
 	// CatchUp returns when this node has applied all committed entries.
@@ -237,7 +237,7 @@ func (s *Service) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretRequ
 // Revocations implements the method of server.Access, which documents it.
 func (s *Service) Revocations(ctx context.Context, after admin.RevocationKey) ([]admin.Revocation, error) {
 	var members []*wire.CellMember
-	s.cfg.View(func(st *store.Reader) { members = st.Cells().List().GetMembers() })
+	s.cfg.View(func(st *state.Reader) { members = st.Cells().List().GetMembers() })
 	start := &wire.Revocation{Session: after.Session, Identity: after.Identity}
 	own, err := s.serveRevocations(ctx, start)
 	if err != nil {
@@ -272,7 +272,7 @@ func (s *Service) serveRevocations(ctx context.Context, after *wire.Revocation) 
 		return nil, err
 	}
 	page := &wire.RevocationPage{}
-	s.cfg.View(func(st *store.Reader) {
+	s.cfg.View(func(st *state.Reader) {
 		session := after.GetSession()
 		if st.Cells().ID() != wire.FirstCell {
 			session = cmp.Or(session, "\x00") // before all ids

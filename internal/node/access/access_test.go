@@ -22,7 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var quiet = slog.New(slog.DiscardHandler)
@@ -188,7 +188,7 @@ func TestTokensAroundARevocation(t *testing.T) {
 				s.cfg.Wall = time.Now
 				_, err := s.Disconnect(t.Context(), admin.DisconnectRequest{Identity: "ada"})
 				wantCode(t, err, wire.Code_OK)
-				p.log.View(func(st *store.Reader) {
+				p.log.View(func(st *state.Reader) {
 					if before, after := st.Revoked("", "ada", earlier), st.Revoked("", "ada", issue()); !before || after {
 						t.Errorf(
 							"at %v with an issuer %v ahead, the earlier token is revoked: %t, the later: %t",

@@ -22,7 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server/auth"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -86,7 +86,7 @@ type AuthorizerConfig struct {
 	// ConfirmState fails if the node must not judge credentials by its own replicated state.
 	ConfirmState func(context.Context) error
 	Identity     *pki.Identity // the node's; it verifies passes
-	View         func(func(*store.Reader))
+	View         func(func(*state.Reader))
 	Wall         func() time.Time
 	Log          *slog.Logger
 }
@@ -101,7 +101,7 @@ func NewAuthorizer(cfg AuthorizerConfig) *Authorizer { return &Authorizer{cfg} }
 // Admit authorizes the client whose stream begins with first. If ok is false, it has ended the stream.
 func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who ingress.Admission, ok bool) {
 	var err error
-	a.cfg.View(func(s *store.Reader) { err = s.Cells().CheckServing() })
+	a.cfg.View(func(s *state.Reader) { err = s.Cells().CheckServing() })
 	r := AuthRequest{Request: auth.Request{Remote: st.Remote(), Transport: st.ALPN()}}
 	switch open, attach := first.GetOpen(), first.GetAttach(); {
 	case err != nil:

@@ -12,13 +12,13 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // CallersConfig holds the dependencies of Callers. All fields are required.
 type CallersConfig struct {
 	Gate *admission.CallerGate
-	View func(func(*store.Reader))
+	View func(func(*state.Reader))
 	// Serve serves a client's stream until it ends.
 	Serve  func(*rpcnet.Stream, *wire.ClientFrame, ingress.Admission)
 	Roster *roster.Roster
@@ -90,9 +90,9 @@ func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who in
 }
 
 // attachWork returns the cost of an attach, or of an open if f is nil.
-func attachWork(view func(func(*store.Reader)), f *wire.AttachReq) int {
-	var s store.Summary
-	view(func(st *store.Reader) { s, _ = st.Session(f.GetSession()) })
+func attachWork(view func(func(*state.Reader)), f *wire.AttachReq) int {
+	var s state.Summary
+	view(func(st *state.Reader) { s, _ = st.Session(f.GetSession()) })
 	loading := admission.WorkOfReading(int(s.Bytes - s.ItemBytes))
 	switch {
 	case !f.GetListen():

@@ -15,7 +15,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Port is the way in which a caller has reached the node.
@@ -40,7 +40,7 @@ type Config struct {
 	UserRate int64
 	// Tuning overrides UserRate for the callers that are admitted from then on.
 	Tuning wire.TuningSource
-	View   func(func(*store.Reader))
+	View   func(func(*state.Reader))
 	Clock  env.Clock
 	// Wall is the clock with which the times in credentials are compared.
 	Wall func() time.Time

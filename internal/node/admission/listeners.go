@@ -2,7 +2,7 @@ package admission
 
 import (
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Listen records that the caller follows its session without being a member, until it leaves. It fails with
@@ -18,7 +18,7 @@ func (c *Caller) Listen(instance []byte) error {
 	count := g.listeners.add(c)
 	g.mu.Unlock()
 	var limit uint64
-	g.cfg.View(func(st *store.Reader) { limit = st.Cluster().GetIdentityQuota().GetSessions() })
+	g.cfg.View(func(st *state.Reader) { limit = st.Cluster().GetIdentityQuota().GetSessions() })
 	if c.listener.identity != "" && limit > 0 && uint64(count) > limit {
 		g.refusals[c.account.key.Kind].Add(1)
 		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user has as many listeners as its quota of sessions: end some first")

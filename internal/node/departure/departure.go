@@ -16,7 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/observe/history"
 	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Config holds the dependencies of a Departure. All fields are required.
@@ -97,7 +97,7 @@ func (d *Departure) Leave(ctx context.Context) error {
 
 // isDrained reports whether this node is closed to new sessions.
 func (d *Departure) isDrained() (yes bool) {
-	d.cfg.Cluster.FSM().View(func(st *store.Reader) { yes = st.Worker(d.cfg.ID).GetState() == wire.WorkerState_WORKER_STATE_DRAINING })
+	d.cfg.Cluster.FSM().View(func(st *state.Reader) { yes = st.Worker(d.cfg.ID).GetState() == wire.WorkerState_WORKER_STATE_DRAINING })
 	return yes
 }
 
@@ -220,7 +220,7 @@ func (d *Departure) drain(ctx context.Context, by string, untilRegister bool) er
 		UntilRegister: untilRegister, By: by,
 	}}})
 	if err == nil { // the local replica may lack the node's latest sessions
-		err = d.cfg.Cluster.WaitApplied(commit, res[0].GetPosition()>>store.PositionBits)
+		err = d.cfg.Cluster.WaitApplied(commit, res[0].GetPosition()>>state.PositionBits)
 	}
 	switch {
 	case err != nil && ctx.Err() == nil && commit.Err() != nil:
@@ -280,7 +280,7 @@ func (d *Departure) RecordUnfinishedDrain(ctx context.Context, drainErr error) {
 		Failed: uint64(left),
 		Reason: why + "; see `baton report`",
 	}
-	d.cfg.Cluster.FSM().View(func(st *store.Reader) { end.Job = st.Worker(d.cfg.ID).GetJob() })
+	d.cfg.Cluster.FSM().View(func(st *state.Reader) { end.Job = st.Worker(d.cfg.ID).GetJob() })
 	if err := d.apply(ctx, &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}}); err != nil {
 		d.cfg.Log.Debug("cannot end the drain", "job", end.Job, "err", err)
 	}
@@ -334,7 +334,7 @@ func (d *Departure) awaitDrained(ctx context.Context, job uint64) error {
 
 // drainEndReason returns why a drain was ended early or cannot continue, or "".
 func (d *Departure) drainEndReason(job uint64) (why string) {
-	d.cfg.Cluster.FSM().View(func(st *store.Reader) {
+	d.cfg.Cluster.FSM().View(func(st *state.Reader) {
 		switch st.Job(job).GetState() {
 		case wire.JobState_JOB_STATE_CANCELLED, wire.JobState_JOB_STATE_FAILED:
 			why = "its drain was ended"
@@ -348,14 +348,14 @@ func (d *Departure) drainEndReason(job uint64) (why string) {
 
 // CountOwned counts this node's sessions in the local replica of the state.
 func (d *Departure) CountOwned() (count int) {
-	d.cfg.Cluster.FSM().View(func(st *store.Reader) { count = st.Counts().Owned[d.cfg.ID] })
+	d.cfg.Cluster.FSM().View(func(st *state.Reader) { count = st.Counts().Owned[d.cfg.ID] })
 	return count
 }
 
 // isSoleWorker reports whether no other node could take over this node's sessions.
 func (d *Departure) isSoleWorker() bool {
 	sole := true
-	d.cfg.Cluster.FSM().View(func(st *store.Reader) {
+	d.cfg.Cluster.FSM().View(func(st *state.Reader) {
 		for _, r := range st.Workers() {
 			if r.GetId() != d.cfg.ID && r.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE {
 				alive, known := d.cfg.Alive(r.GetId())

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // DeathsConfig holds the dependencies of Deaths. All fields are required.
@@ -17,7 +17,7 @@ type DeathsConfig struct {
 	// Ready reports whether the node has finished starting. View and OnDeath are not called
 	// before that.
 	Ready func() bool
-	View  func(func(*store.Reader))
+	View  func(func(*state.Reader))
 	// OnDeath is called once for each incarnation whose process is proven to have ended.
 	OnDeath func(worker string)
 	Log     *slog.Logger
@@ -53,7 +53,7 @@ func (d *Deaths) handleNotice(notice lease.Death) bool {
 		return false // the supervisor sends it again
 	}
 	var row *wire.WorkerRow
-	d.cfg.View(func(st *store.Reader) { row = st.Worker(notice.Worker) })
+	d.cfg.View(func(st *state.Reader) { row = st.Worker(notice.Worker) })
 	if row == nil || notice.Worker == d.cfg.Self || !bytes.Equal(row.GetNonce(), notice.Hash()) {
 		return false
 	}

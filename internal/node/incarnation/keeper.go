@@ -21,7 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/contact"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // claimInterval is the pause between attempts to register while the predecessor is not fenced.
@@ -60,7 +60,7 @@ type Config struct {
 	// Describe returns the registration without nonce and predecessor.
 	Describe func() (*wire.RegisterWorker, error)
 	Group    Group
-	View     func(func(*store.Reader))
+	View     func(func(*state.Reader))
 	// Propose commits a command, and retries while the log is overloaded.
 	Propose func(context.Context, *wire.Command) ([]*wire.Result, error)
 	Worker  Worker
@@ -105,7 +105,7 @@ func (k *Keeper) RegisterPeerCalls(s *peer.Services) {
 
 // Register obtains the first incarnation of this process.
 func (k *Keeper) Register(ctx context.Context) (err error) {
-	k.cfg.View(func(st *store.Reader) { k.last = st.Worker(k.cfg.ID).GetIncarnation() })
+	k.cfg.View(func(st *state.Reader) { k.last = st.Worker(k.cfg.ID).GetIncarnation() })
 	// The local state machine may lag behind, so any current incarnation is accepted as the
 	// predecessor.
 	k.last, err = k.registerAsSuccessor(ctx, k.last, true)
@@ -244,7 +244,7 @@ func (k *Keeper) serveFenceRequest(ctx context.Context, req *wire.SucceedReq) (*
 		return nil, &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: addr}
 	}
 	var row *wire.WorkerRow
-	k.cfg.View(func(st *store.Reader) { row = st.Worker(req.GetWorker()) })
+	k.cfg.View(func(st *state.Reader) { row = st.Worker(req.GetWorker()) })
 	if row.GetIncarnation() != req.GetIncarnation() || row.GetState() == wire.WorkerState_WORKER_STATE_FENCED {
 		return &wire.SucceedResp{}, nil // the registration will fail or succeed accordingly
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/lease"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // eagerFactor is how many times as often a worker renews while it has no lease, for leases of a second or more. The
@@ -21,7 +21,7 @@ type renewer struct {
 	id     string
 	clock  env.Clock
 	group  Group
-	view   func(func(*store.Reader))
+	view   func(func(*state.Reader))
 	worker Worker
 	// onEnded is called when the renewer has ended the worker's incarnation.
 	onEnded func()
@@ -111,7 +111,7 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 	var index uint64
 	var voters []string
 	idle := r.idleness.update(r.clock.Now(), r.worker.WasUsed())
-	r.view(func(st *store.Reader) {
+	r.view(func(st *state.Reader) {
 		index, voters = st.Voters()
 		t = st.LeaseDuration()
 		if idle {

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // ServeEnrol issues a certificate to a new node that presents a join token. If this node lacks
@@ -99,7 +99,7 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 // wasJustRemoved reports whether the only workers with a name belong to nodes that were removed, as by a lock-out.
 func (k *Keyring) wasJustRemoved(name string) (yes bool) {
 	hasName := func(w *wire.WorkerRow) bool { return w.GetName() == name }
-	k.cfg.View(func(st *store.Reader) { yes = slices.ContainsFunc(st.Workers(), hasName) })
+	k.cfg.View(func(st *state.Reader) { yes = slices.ContainsFunc(st.Workers(), hasName) })
 	return yes && !slices.ContainsFunc(k.cfg.Roster.ClusterWorkers(), hasName)
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // CreateJoinToken records a join token by the hash of its secret. It fails unless some node
@@ -98,7 +98,7 @@ func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 	out := []admin.JoinTokenInfo{}
 	now := k.cfg.Log.LogTimeUS()
 	var rows []*wire.JoinToken
-	k.cfg.View(func(st *store.Reader) { rows = st.JoinTokens() })
+	k.cfg.View(func(st *state.Reader) { rows = st.JoinTokens() })
 	for _, t := range rows {
 		var usedBy []string
 		for _, u := range t.GetUses() {

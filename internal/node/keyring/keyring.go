@@ -20,7 +20,7 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Log is the replicated log.
@@ -37,7 +37,7 @@ type Config struct {
 	PKI       string // directory; it may hold the authority's key
 	ClusterID func() []byte
 	Log       Log
-	View      func(func(*store.Reader))
+	View      func(func(*state.Reader))
 	Roster    *roster.Roster
 	Cells     *cells.Client
 	Trust     *trust.Registry
@@ -138,7 +138,7 @@ func (k *Keyring) Install(reported *wire.Succession) error {
 	var id []byte
 	var lockOut *wire.Succession
 	var keys []*wire.KeyGeneration
-	k.cfg.View(func(st *store.Reader) {
+	k.cfg.View(func(st *state.Reader) {
 		id, lockOut = st.Cluster().GetClusterId(), st.Trust().GetSuccession()
 		for _, g := range st.Keyring() {
 			if g = proto.CloneOf(g); g.ReplacedUs != 0 { // the ring compares it with the expiries of open tokens

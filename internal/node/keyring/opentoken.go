@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/ingress"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // CreateOpenToken returns a token with which a back end lets a client open one session. It
@@ -118,13 +118,13 @@ func (k *Keyring) checkRing(ring *pki.Ring) error {
 }
 
 func (k *Keyring) isIssuerValid(t pki.OpenToken) (valid bool) {
-	k.cfg.View(func(st *store.Reader) { valid = t.Issuer == "" || st.APITokenByName(t.Issuer).Covers(t.Session) })
+	k.cfg.View(func(st *state.Reader) { valid = t.Issuer == "" || st.APITokenByName(t.Issuer).Covers(t.Session) })
 	return valid
 }
 
 // openClockUS returns the open clock, which is log time in a cluster of one cell.
 func (k *Keyring) openClockUS() uint64 {
 	us := k.cfg.Log.LogTimeUS()
-	k.cfg.View(func(st *store.Reader) { us += st.Cells().OpenClockOffsetUS() })
+	k.cfg.View(func(st *state.Reader) { us += st.Cells().OpenClockOffsetUS() })
 	return us
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // rotateRetry is the pause before a failed rotation is tried again.
@@ -145,7 +145,7 @@ func (k *Keyring) Describe(ctx context.Context) admin.KeyRing {
 	now := k.cfg.Log.LogTimeUS()
 	var keys []*wire.KeyGeneration
 	out := admin.KeyRing{Generations: []admin.KeyGeneration{}, Nodes: []admin.KeysInUse{}}
-	k.cfg.View(func(st *store.Reader) { keys, now = st.Keyring(), max(now, st.TimeUS()) })
+	k.cfg.View(func(st *state.Reader) { keys, now = st.Keyring(), max(now, st.TimeUS()) })
 	for _, w := range k.cfg.Roster.ClusterWorkers() {
 		l, reachable := states[w.GetId()]
 		out.Nodes = append(out.Nodes, admin.KeysInUse{Node: w.GetName(), Generation: l.Generation, Reachable: reachable})

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -39,7 +39,7 @@ type DiskWatch struct {
 	Alive func(id string) (alive, known bool)
 	// FreedAtLeader returns by how many bytes the leader's data is smaller than this node's, or 0 if that is unknown.
 	FreedAtLeader func(context.Context) uint64
-	View          func(func(*store.Reader))
+	View          func(func(*state.Reader))
 	Propose       func(context.Context, ...*wire.Command) ([]*wire.Result, error)
 	Clock         env.Clock
 	Log           *slog.Logger
@@ -71,7 +71,7 @@ func (w *DiskWatch) Run(ctx context.Context) {
 
 // isNeeded reports whether the cell can do nothing but delete, or could not commit without this node.
 func (w *DiskWatch) isNeeded() (needed bool) {
-	w.View(func(st *store.Reader) {
+	w.View(func(st *state.Reader) {
 		_, voters := st.Voters()
 		others := 0
 		for _, id := range voters {
@@ -101,7 +101,7 @@ func (w *DiskWatch) seemsAlive(id string) bool {
 
 func (w *DiskWatch) report(ctx context.Context, self *wire.Owner, low bool) {
 	var reported bool
-	w.View(func(st *store.Reader) { reported = st.HasLowDisk(w.ID) })
+	w.View(func(st *state.Reader) { reported = st.HasLowDisk(w.ID) })
 	if low != reported {
 		w.propose(ctx, &wire.Command{Kind: &wire.Command_ReportDisk{ReportDisk: &wire.ReportDisk{Owner: self, Low: low}}})
 	}
@@ -112,7 +112,7 @@ func (w *DiskWatch) report(ctx context.Context, self *wire.Owner, low bool) {
 func (w *DiskWatch) stepAside(ctx context.Context, self *wire.Owner, low bool) {
 	var row *wire.WorkerRow
 	var wanted bool
-	w.View(func(st *store.Reader) {
+	w.View(func(st *state.Reader) {
 		row = st.Worker(w.ID)
 		wanted = low && slices.ContainsFunc(st.Workers(), func(other *wire.WorkerRow) bool {
 			return other.Id != w.ID && other.State == wire.WorkerState_WORKER_STATE_ACTIVE && !st.HasLowDisk(other.Id) &&

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The reserve of the test disk is 128 MiB, its floor 32 MiB, and its ballast 64 MiB.
@@ -146,7 +147,7 @@ func (c *testCell) propose(_ context.Context, cmds ...*wire.Command) ([]*wire.Re
 	return results, nil
 }
 
-func (c *testCell) view(fn func(*store.Reader)) {
+func (c *testCell) view(fn func(*state.Reader)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fn(c.store.Reader)
@@ -179,12 +180,12 @@ func startTestCell(t *testing.T, voters ...string) *testCell {
 }
 
 // expect gives the disk of a worker some free MiB, and checks the state of w1 a minute later.
-func (c *testCell) expect(t *testing.T, worker string, free uint64, low bool, state wire.WorkerState) {
+func (c *testCell) expect(t *testing.T, worker string, free uint64, low bool, want wire.WorkerState) {
 	t.Helper()
 	c.disks[worker].free.Store(free * mib)
 	time.Sleep(time.Minute)
-	c.view(func(st *store.Reader) {
-		if got := st.Worker("w1").State; st.HasLowDisk("w1") != low || got != state {
+	c.view(func(st *state.Reader) {
+		if got := st.Worker("w1").State; st.HasLowDisk("w1") != low || got != want {
 			t.Errorf("with %d MiB at %s, w1 is %v, and low: %v", free, worker, got, st.HasLowDisk("w1"))
 		}
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // CallTimeout bounds a request that a node serves from memory.
@@ -20,21 +20,21 @@ const CallTimeout = time.Second
 // Roster lists the cluster's nodes as this node has applied them. All fields are required.
 type Roster struct {
 	Self    string // this node's id
-	View    func(func(*store.Reader))
+	View    func(func(*state.Reader))
 	Servers func() []cluster.Server // Raft's configuration
 	Peers   *peer.Peers
 }
 
 // Workers returns the workers of the cluster's nodes. See WorkersIn.
 func (r *Roster) Workers() (rows []*wire.WorkerRow) {
-	r.View(func(st *store.Reader) { rows = r.WorkersIn(st) })
+	r.View(func(st *state.Reader) { rows = r.WorkersIn(st) })
 	return rows
 }
 
 // WorkersIn returns the workers in st, except workers that own nothing and whose node has
 // left or was replaced. The leader deletes their rows later. Until then another node may
 // have their name and their address.
-func (r *Roster) WorkersIn(st *store.Reader) []*wire.WorkerRow {
+func (r *Roster) WorkersIn(st *state.Reader) []*wire.WorkerRow {
 	servers := map[string]bool{}
 	for _, s := range r.Servers() {
 		servers[s.ID] = true
@@ -47,7 +47,7 @@ func (r *Roster) WorkersIn(st *store.Reader) []*wire.WorkerRow {
 
 // WorkersOfAllCells returns Workers, and then the workers of the other cells.
 func (r *Roster) WorkersOfAllCells() (rows []*wire.WorkerRow) {
-	r.View(func(st *store.Reader) {
+	r.View(func(st *state.Reader) {
 		rows = r.WorkersIn(st)
 		for _, other := range st.Cells().Others() {
 			rows = append(rows, other.GetWorkers()...)
@@ -76,7 +76,7 @@ func (r *Roster) UnfencedWorkersOf(match func(cell uint32) bool) []*wire.WorkerR
 }
 
 func (r *Roster) workersOf(match func(cell uint32) bool) (rows []*wire.WorkerRow) {
-	r.View(func(st *store.Reader) {
+	r.View(func(st *state.Reader) {
 		if match(st.Cells().ID()) {
 			rows = r.WorkersIn(st)
 		}
@@ -110,7 +110,7 @@ func (r *Roster) FindWorker(name string) (*wire.WorkerRow, error) {
 // WorkerName returns the name of the worker of any cell with the given id, or the id if there is no such worker.
 func (r *Roster) WorkerName(id string) string {
 	name := id
-	r.View(func(st *store.Reader) {
+	r.View(func(st *state.Reader) {
 		if w := st.Cells().AnyWorker(id); w != nil {
 			name = w.GetName()
 		}
@@ -153,7 +153,7 @@ func CallWorkers[Req, Resp any](
 }
 
 // ListForeignWorkers returns the workers of the other cells.
-func ListForeignWorkers(st *store.Reader) (rows []*wire.WorkerRow) {
+func ListForeignWorkers(st *state.Reader) (rows []*wire.WorkerRow) {
 	for _, r := range st.Cells().Others() {
 		rows = append(rows, r.GetWorkers()...)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // ErrOwnNode is the error of a LockOut that excludes the node on which it runs. That node must not create the new keys.
@@ -74,7 +74,7 @@ func (r *Registry) newPlan(t *wire.Trust, nodes []admin.NodeStatus) (p *plan, ge
 			p.nodes = append(p.nodes, admin.NodeStatus{ID: w.GetId(), Name: w.GetName()})
 		}
 	}
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		p.apiTokens, generation = st.APITokens(), st.NextKeyringGeneration()
 		p.backupParts = st.BackupPolicy().Parts()
 		p.access = st.Cluster().GetAccess()

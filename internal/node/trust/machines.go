@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -136,7 +136,7 @@ func (r *Registry) findMaker(t *wire.Trust, m machine) string {
 		return "" // the cluster's first machine
 	}
 	maker := wire.UnknownMaker
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		for _, token := range st.JoinTokens() {
 			if bytes.Equal(token.GetId(), m.JoinToken) {
 				maker = token.GetMadeBy()

@@ -18,14 +18,14 @@ import (
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Config holds the dependencies of a Registry. All fields are required.
 type Config struct {
 	Identity  *pki.Identity
 	ClusterID func() []byte
-	View      func(func(*store.Reader))
+	View      func(func(*state.Reader))
 	Propose   func(context.Context, ...*wire.Command) ([]*wire.Result, error)
 	// CatchUp returns when this node has applied all entries that were committed before, and Identity has their lock-outs.
 	CatchUp func(context.Context) error
@@ -91,7 +91,7 @@ func (r *Registry) RegisterPeerCalls(s *peer.Services) {
 
 // read returns this node's copy, which may be nil. The caller must not modify it.
 func (r *Registry) read() (t *wire.Trust) {
-	r.cfg.View(func(st *store.Reader) { t = st.Trust() })
+	r.cfg.View(func(st *state.Reader) { t = st.Trust() })
 	return t
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The defaults and limits that package admin documents.
@@ -50,7 +50,7 @@ func (r *Reader) OfAllCells() *Reader { return &Reader{r.local, r.roster, r.rost
 func (r *Reader) readExcerpt(_ context.Context, req excerptRequest) (excerpt, error) {
 	e, err := r.local.readExcerpt(req)
 	var hasCells bool
-	r.roster.View(func(st *store.Reader) { hasCells = st.Cells().Enabled() })
+	r.roster.View(func(st *state.Reader) { hasCells = st.Cells().Enabled() })
 	if hasCells && !req.Events {
 		e.Owners = map[string]string{}
 		for id := range e.Load.Sessions {
@@ -105,7 +105,7 @@ func (r *Reader) Top(ctx context.Context, req admin.TopRequest) (admin.Top, erro
 
 // ownerName returns the name of a session's owner, "(asleep)", or "" if the session has ended.
 func (r *Reader) ownerName(session string) (name string) {
-	r.roster.View(func(st *store.Reader) {
+	r.roster.View(func(st *state.Reader) {
 		if sum, ok := st.Session(session); sum.Asleep {
 			name = "(asleep)"
 		} else if ok {

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // collector reads the node's own counters when it is scraped, so metrics cost nothing in
@@ -161,7 +161,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	to.gauge(metricClock, src.Gossip.ClockAhead().Seconds())
 	src.collectRaft(to)
-	src.View(func(s *store.Reader) { collectState(to, s, m.cfg.ID) })
+	src.View(func(s *state.Reader) { collectState(to, s, m.cfg.ID) })
 	src.collectClients(to)
 	src.collectApplication(to)
 	src.collectHTTP(to)
@@ -214,7 +214,7 @@ func (src *Sources) collectRaft(to sink) {
 	to.gauge(metricPending, float64(st.Pending))
 }
 
-func collectState(to sink, s *store.Reader, self string) {
+func collectState(to sink, s *state.Reader, self string) {
 	counts := s.Counts()
 	bytesUsed, bytesLimit := s.RedisBudget()
 	diskUsed, diskLimit := s.DiskBudget()

@@ -2,7 +2,7 @@ package monitor
 
 import (
 	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var (
@@ -86,7 +86,7 @@ func (src *Sources) collectApplication(to sink) {
 	to.counter(metricMessages, count(worker.MessageDelivered), "delivered")
 	to.counter(metricMessages, count(worker.MessageReturned), "returned")
 	to.counter(metricMessages, count(worker.MessageDropped), "dropped")
-	src.View(func(s *store.Reader) {
+	src.View(func(s *state.Reader) {
 		to.gauge(metricInboxes, float64(s.WaitingMessages()))
 		to.gauge(metricFailedWork, float64(s.FailedWork()))
 	})
@@ -126,7 +126,7 @@ func (src *Sources) collectApplication(to sink) {
 
 // collectRecords reports idempotency records and the push history.
 func (src *Sources) collectRecords(to sink) {
-	src.View(func(s *store.Reader) {
+	src.View(func(s *state.Reader) {
 		records, bytes := s.IdempotencyRecords()
 		to.gauge(metricRecords, float64(records))
 		to.gauge(metricRecordBytes, float64(bytes))

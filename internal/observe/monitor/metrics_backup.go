@@ -1,6 +1,6 @@
 package monitor
 
-import "github.com/baton-cluster/baton/store"
+import "github.com/baton-cluster/baton/store/state"
 
 var (
 	metricBackupAge = newMetricDesc(
@@ -31,7 +31,7 @@ func (src *Sources) collectBackups(to sink) {
 	to.gauge(metricBackupAge, float64(b.UnarchivedUS)/1e6)
 	to.counter(metricBackupGaps, b.Gaps)
 	to.gauge(metricBackupUnreachable, float64(len(b.Unreachable)))
-	src.View(func(st *store.Reader) { to.gauge(metricBackupPaused, asFloat(st.BackupPolicy().GetPause() != nil)) })
+	src.View(func(st *state.Reader) { to.gauge(metricBackupPaused, asFloat(st.BackupPolicy().GetPause() != nil)) })
 	to.counter(metricBackupFailures, b.Failures)
 	to.gauge(metricBackupLast, float64(max(b.Last.Unix(), 0)))
 }

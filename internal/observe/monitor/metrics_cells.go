@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"github.com/baton-cluster/baton/internal/leader/cells"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var (
@@ -42,14 +42,14 @@ var (
 // had a second cell.
 func (m *Monitor) cellName() (name string) {
 	if src := m.cfg.Sources(); src != nil {
-		src.View(func(s *store.Reader) { name = s.Cells().Own().GetName() })
+		src.View(func(s *state.Reader) { name = s.Cells().Own().GetName() })
 	}
 	return name
 }
 
 func (src *Sources) collectCells(to sink) {
 	stats := src.CellStats()
-	src.View(func(s *store.Reader) {
+	src.View(func(s *state.Reader) {
 		all := s.Cells()
 		if !all.Enabled() {
 			return

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var (
@@ -58,7 +58,7 @@ func (m *Monitor) collectBuild(to sink) {
 // collectReplication reports the feature level, and on the leader the lag of each follower.
 func (src *Sources) collectReplication(to sink) {
 	lags, byName := src.Group.Stats().FollowerLags, map[string]uint64{}
-	src.View(func(s *store.Reader) {
+	src.View(func(s *state.Reader) {
 		to.gauge(metricFeatureLevel, float64(s.FeatureLevel()))
 		for id, lag := range lags {
 			name := cmp.Or(s.Worker(id).GetName(), id) // a node that lost its data shares the name with its former server

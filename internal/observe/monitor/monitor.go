@@ -24,7 +24,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/task"
 	"github.com/baton-cluster/baton/rpcnet"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Config holds the dependencies of a Monitor. All fields but Addr are required.
@@ -53,7 +53,7 @@ type Sources struct {
 		Servers() []cluster.Server
 		VotersMissing() int
 	}
-	View   func(func(*store.Reader))
+	View   func(func(*state.Reader))
 	Gossip interface {
 		Alive(id string) (alive, known bool)
 		ClockAhead() time.Duration
@@ -128,7 +128,7 @@ func (m *Monitor) Faults() []admin.Fault {
 			"the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it",
 		)
 	}
-	src.View(func(st *store.Reader) {
+	src.View(func(st *state.Reader) {
 		if st.Cells().Recovering() {
 			add(
 				"recovering",
@@ -139,7 +139,7 @@ func (m *Monitor) Faults() []admin.Fault {
 	if src.Worker.Stalled() {
 		add("stalled", "the worker's proposals get no results: clients that wait for a response are sent to other nodes")
 	}
-	src.View(func(s *store.Reader) {
+	src.View(func(s *state.Reader) {
 		if all := s.Cells(); all.List().HasRemoved(all.ID()) {
 			add("cell_removed", "this node's cell has been removed from the cluster: stop the node, and delete its data directory")
 		}

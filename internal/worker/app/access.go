@@ -3,7 +3,7 @@ package app
 import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // accessQuery is an app's question whether a user has lost access to a session, by a revocation or by an expulsion (see
@@ -44,7 +44,7 @@ func (p *Pool) readAccess(v *handler.View, m *message) ([]byte, error) {
 	}
 	expulsions := v.Expulsions()
 	page := accessPage{Type: "page", ID: m.ID, Access: accessMark{Expulsions: expulsions.GetCount()}}
-	p.cfg.View(func(st *store.Reader) { page.Access.RevokedUS = lastRevocation(st, v.Session(), q.User) })
+	p.cfg.View(func(st *state.Reader) { page.Access.RevokedUS = lastRevocation(st, v.Session(), q.User) })
 	if q.Since != nil {
 		login := &wire.Login{Permission: wire.Permission_PERMISSION_CALL, Expulsions: q.Since.Expulsions}
 		page.Ended = page.Access.RevokedUS > q.Since.RevokedUS || !login.Counts(q.User, 0, expulsions)
@@ -55,7 +55,7 @@ func (p *Pool) readAccess(v *handler.View, m *message) ([]byte, error) {
 // lastRevocation returns a Unix time in microseconds: the user's credentials for the session are revoked if they were
 // issued up to that time. It considers the revocations of the session, of the user, and of both together, and returns 0
 // if there is none.
-func lastRevocation(st *store.Reader, session, user string) int64 {
+func lastRevocation(st *state.Reader, session, user string) int64 {
 	return max(
 		st.Revocation(session, "").GetIssuedUs(),
 		st.Revocation("", user).GetIssuedUs(),

@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // hookKinds maps the origin of a hook's call to the value of the field "kind" in the request to an app. It lists the
@@ -38,7 +38,7 @@ func (r Router) AppHooks(session string) (h handler.AppHooks) {
 		}
 	}
 	if !isServed && r.isServedByApps(session) {
-		r.Pool.cfg.View(func(st *store.Reader) { h.Away = st.HasHadApp(session) })
+		r.Pool.cfg.View(func(st *state.Reader) { h.Away = st.HasHadApp(session) })
 	}
 	return h
 }

@@ -29,7 +29,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/overload"
 	"github.com/baton-cluster/baton/internal/worker/recent"
 	"github.com/baton-cluster/baton/internal/worker/room"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -47,7 +47,7 @@ type Config struct {
 	Self string
 	// Nodes returns the nodes that may own sessions, in a stable order.
 	Nodes func() []Node
-	View  func(func(*store.Reader))
+	View  func(func(*state.Reader))
 	Gate  *admission.CallerGate
 	Log   *slog.Logger
 	// Clock paces the pool's polls. Its wall time converts the Unix time of an alarm to a delay.
@@ -146,7 +146,7 @@ func (p *Pool) connections() []*conn {
 // findToken looks up an API token by its hash in the local replica. It returns nil unless the token is valid and has
 // the role app.
 func (p *Pool) findToken(hash []byte) (t *wire.APIToken) {
-	p.cfg.View(func(st *store.Reader) { t = st.APITokenByHash(hash) })
+	p.cfg.View(func(st *state.Reader) { t = st.APITokenByHash(hash) })
 	if t.GetRole() != wire.TokenRole_TOKEN_ROLE_APP {
 		return nil
 	}
@@ -297,7 +297,7 @@ func (p *Pool) remove(c *conn) {
 // original, but has higher epochs, so an app that reaches both clusters can choose the restored cluster.
 func (p *Pool) describeCluster(nodes []Node) notice {
 	n := notice{Type: "nodes", Self: p.cfg.Self, Nodes: nodes}
-	p.cfg.View(func(st *store.Reader) {
+	p.cfg.View(func(st *state.Reader) {
 		n.Cluster = hex.EncodeToString(st.Cluster().GetClusterId())
 		n.Epoch = st.Epochs()
 	})

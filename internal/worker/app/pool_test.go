@@ -23,7 +23,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/handler/handlertest"
 	"github.com/baton-cluster/baton/internal/worker/room"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const testHandlerTimeout = 10 * time.Second
@@ -246,7 +246,7 @@ func TestSlowRunIsNotRepeated(t *testing.T) {
 func (p *testPool) wantReported(prefixes ...string) {
 	p.t.Helper()
 	time.Sleep(2 * reportEvery)
-	p.log.View(func(st *store.Reader) {
+	p.log.View(func(st *state.Reader) {
 		if got := st.Worker("n1").GetApps(); !slices.Equal(got, prefixes) {
 			p.t.Errorf("the log has the apps %q, want %q", got, prefixes)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/task"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func neverRespond() bool { return false }
@@ -106,7 +106,7 @@ func (p *testPool) startAttempt(done chan<- error, info handler.TaskAttempt) {
 		Tasks:    map[string]*task.Definition{info.Name: {TaskPolicy: handler.TaskPolicy{Timeout: time.Hour}, Run: run}},
 		Call:     func(context.Context, string, string, []byte) ([]byte, error) { return nil, nil },
 		HasEnded: func(context.Context, string, uint64, *wire.AttemptRef) bool { return false },
-		View:     func(func(*store.Reader)) {},
+		View:     func(func(*state.Reader)) {},
 		Clock:    bubbleClock{began: time.Now()},
 		Log:      slog.New(slog.DiscardHandler),
 	}).Start(info, func() {})

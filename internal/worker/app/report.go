@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -39,12 +40,12 @@ func (c *conn) isDependable() bool {
 
 // AwaitedPrefixes returns the id prefixes, such as "cart:", of the sessions whose recent requests have waited for an
 // app that the cluster has no record of. It returns nil while any app is connected to this node. It complements
-// store.Reader.MissingApps, which knows only the apps that have been connected since the last restore or recovery.
+// state.Reader.MissingApps, which knows only the apps that have been connected since the last restore or recovery.
 func (p *Pool) AwaitedPrefixes() (prefixes []string) {
 	if len(p.connections()) > 0 {
 		return nil
 	}
-	p.cfg.View(func(st *store.Reader) {
+	p.cfg.View(func(st *state.Reader) {
 		for _, session := range p.postponedFor.Select(func(id string) bool { return st.Header(id) != nil && !st.HasHadApp(id) && st.HasAppToken(id) }) {
 			typ, _ := typeOf(session)
 			prefixes = append(prefixes, typ+":")
@@ -79,7 +80,7 @@ func (p *Pool) Report(
 			Prefixes:       prefixesOf(conns, func(*conn) bool { return true }),
 			ExpiryPrefixes: expiryPrefixesOf(conns),
 		}
-		p.cfg.View(func(st *store.Reader) {
+		p.cfg.View(func(st *state.Reader) {
 			isCurrent = !st.IsValidOwner(report.Owner) || store.ReportsNothingNew(report, st.Worker(report.Owner.GetWorker()))
 		})
 		changed = p.changed

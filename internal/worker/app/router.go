@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire/kv"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/room"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Router is a handler.Application that passes each request either to the node's own Application or to an app. An app
@@ -146,7 +146,7 @@ func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err err
 
 func (r Router) isServedByApps(session string) (ok bool) {
 	if _, ok = typeOf(session); ok {
-		r.Pool.cfg.View(func(st *store.Reader) { ok = st.HasAppToken(session) })
+		r.Pool.cfg.View(func(st *state.Reader) { ok = st.HasAppToken(session) })
 	}
 	return ok
 }
@@ -160,7 +160,7 @@ func (r Router) mayBeOfApp(session, method string) (ok bool) {
 	if _, err := r.Pool.choose(session, kindCall, method); wire.CodeOf(err) != wire.Code_NO_APP {
 		return err == nil
 	}
-	r.Pool.cfg.View(func(st *store.Reader) { ok = st.HasHadApp(session) })
+	r.Pool.cfg.View(func(st *state.Reader) { ok = st.HasHadApp(session) })
 	return ok
 }
 

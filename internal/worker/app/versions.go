@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/task"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // An app declares a state version for each session type: the version of the data format that its handlers read and
@@ -44,7 +44,7 @@ func versionOf(v *handler.View) uint32 {
 // session. The replica may lag, so a handler is run only after the version has been read again from the handler's own
 // view.
 func (p *Pool) versionInReplica(session string) (version uint32) {
-	p.cfg.View(func(st *store.Reader) {
+	p.cfg.View(func(st *state.Reader) {
 		view := st.View()
 		defer view.Close()
 		if s := view.Session(session); s != nil {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/locate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // serveAttach handles a stream that begins with an AttachReq. It returns the client whose frames the caller must
@@ -117,7 +117,7 @@ func checkIDs(session string, instance []byte) error {
 }
 
 func (s *Server) nodeInfo(id string) (info *wire.NodeInfo) {
-	s.cfg.View(func(st *store.Reader) {
+	s.cfg.View(func(st *state.Reader) {
 		if row := st.Cells().AnyWorker(id); row != nil {
 			info = NodeInfo(row)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/locate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 var secret = bytes.Repeat([]byte{7}, 32)
@@ -134,7 +134,7 @@ func (c *testCluster) connect(id string, req *wire.AttachReq, who Admission) *fa
 			return nil
 		},
 	})
-	c.log.Subscribe(func(events []store.Event) {
+	c.log.Subscribe(func(events []state.Event) {
 		for _, e := range events {
 			s.Observe(e)
 		}

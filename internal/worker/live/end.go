@@ -3,7 +3,7 @@ package live
 import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // scheduleEndHook tells the application that this node's ownership of the session, which h records, has ended. It calls
@@ -43,7 +43,7 @@ func (l *Table) remove(session string, h *holding) {
 // to serve the session in the new epoch of row. It waits for End to return for at most handler.FreezeGrace.
 func (l *Table) endFormerEpoch(row *wire.SessionRow, h *holding) {
 	session, why := row.GetId(), handler.EndLost
-	if store.IsWokenAfter(row.GetHistory(), h.epoch) {
+	if state.IsWokenAfter(row.GetHistory(), h.epoch) {
 		why = handler.EndAsleep
 	}
 	l.scheduleEndHook(session, h, why)
@@ -82,15 +82,15 @@ func (l *Table) EndAllSessions(why handler.EndReason) {
 // findEndReason returns why this node's ownership of the session in the epoch of h has ended, according to the local
 // replica. It returns "" if the epoch is not over, or if the replica lags too far to tell.
 func (l *Table) findEndReason(session string, h *holding) (why handler.EndReason) {
-	l.cfg.View(func(st *store.Reader) {
+	l.cfg.View(func(st *state.Reader) {
 		sum, found := st.Session(session)
 		switch {
 		case found && sum.Asleep && sum.Epoch == h.epoch:
 			why = handler.EndAsleep
-		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index(): // not over, or the replica lags
+		case found && sum.Epoch <= h.epoch, !found && h.first>>state.PositionBits > st.Index(): // not over, or the replica lags
 		case found && sum.FirstEpoch > h.epoch: // another session has its id
 			why = handler.EndClosed
-		case found && store.IsWokenAfter(st.History(session), h.epoch):
+		case found && state.IsWokenAfter(st.History(session), h.epoch):
 			why = handler.EndAsleep
 		case found && st.OwnedThroughMigration(session):
 			why = handler.EndMoved

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // holding records that the application may hold live state for one epoch of a session, because this node owns the
@@ -40,7 +40,7 @@ type holding struct {
 // Config holds the dependencies of a Table. All fields are required.
 type Config struct {
 	App   *handler.Guard
-	View  func(func(*store.Reader))
+	View  func(func(*state.Reader))
 	Clock env.Clock
 	// Incarnation returns the worker's current incarnation, or 0.
 	Incarnation func() uint64
@@ -100,7 +100,7 @@ func (l *Table) Identity(session string) (identity string) {
 	if h := l.findBySession(session); h != nil {
 		return h.identity
 	}
-	l.cfg.View(func(st *store.Reader) {
+	l.cfg.View(func(st *state.Reader) {
 		sum, _ := st.Session(session)
 		identity = sum.Identity
 	})

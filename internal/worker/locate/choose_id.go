@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // drawsMax bounds the random session ids that are tried in search of an id in a suitable cell. Ids hash to wire.Slots
@@ -47,7 +47,7 @@ func (r *Router) drawNonce(ctx context.Context, nearby bool) []byte {
 func (r *Router) accepts(ctx context.Context, id string, nearby bool) bool {
 	var cell uint32
 	var here, leaving, hasSlots bool
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		own := st.Cells().Own()
 		cell, here = st.Cells().CellOf(id)
 		leaving, hasSlots = own.GetOutgoing().Contains(wire.SlotOf(id)), own.SlotCount() > int(own.GetOutgoing().GetCount())
@@ -67,7 +67,7 @@ func (r *Router) IsNearby(id string) bool { return r.accepts(r.ctx, id, true) }
 // has only one cell, or if no such nonce is found.
 func (r *Router) NearbyNonce() []byte {
 	var enabled bool
-	r.cfg.View(func(st *store.Reader) { enabled = st.Cells().Enabled() })
+	r.cfg.View(func(st *state.Reader) { enabled = st.Cells().Enabled() })
 	if !enabled {
 		return nil
 	}

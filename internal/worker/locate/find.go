@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // cacheLife and cacheMax bound the age and the number of the cached locations of sessions in other cells.
@@ -18,7 +18,7 @@ const (
 // LocalLocation reads the session's location from the local state machine, which may
 // lag.
 func (r *Router) LocalLocation(id string) (loc *wire.Location) {
-	r.cfg.View(func(st *store.Reader) { loc = st.Location(id) })
+	r.cfg.View(func(st *state.Reader) { loc = st.Location(id) })
 	return loc
 }
 
@@ -88,7 +88,7 @@ func (r *Router) CloseUnowned(ctx context.Context, session string, epoch uint64)
 // IsOfUnknownType reports whether, according to the local replica, apps are connected but none has ever served the
 // session's type. The session's id is then probably misspelt.
 func (r *Router) IsOfUnknownType(session string) (unknown bool) {
-	r.cfg.View(func(st *store.Reader) { unknown = st.IsOfUnknownType(session) })
+	r.cfg.View(func(st *state.Reader) { unknown = st.IsOfUnknownType(session) })
 	return unknown
 }
 
@@ -142,16 +142,16 @@ func (r *Router) EnsureOwner(ctx context.Context, session string, loc *wire.Loca
 // if the proposal fails, or if this worker is unsuitable because it is not active, lags or lacks the session's app.
 func (r *Router) wakeHere(ctx context.Context, session string, epoch uint64) *wire.Location {
 	self, suited := r.cfg.Self(), false
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		row := st.Worker(self.GetWorker())
 		suited = row.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE && !row.GetLags() && !st.LacksApp(row, session)
 	})
 	if !suited || !r.cfg.Serving() {
 		return nil
 	}
-	assign := &wire.Assign{Session: session, Replaces: epoch, Owner: self, Reason: store.ReasonWoken, By: "caller"}
+	assign := &wire.Assign{Session: session, Replaces: epoch, Owner: self, Reason: state.ReasonWoken, By: "caller"}
 	res, err := r.cfg.Propose(ctx, &wire.Command{Kind: &wire.Command_Assign{Assign: assign}})
-	if err != nil || r.cfg.AwaitApplied(ctx, res[0].GetPosition()>>store.PositionBits) != nil {
+	if err != nil || r.cfg.AwaitApplied(ctx, res[0].GetPosition()>>state.PositionBits) != nil {
 		return nil
 	}
 	return r.LocalLocation(session)

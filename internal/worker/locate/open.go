@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // openGrace is how long, in log time, an Open may be delayed before the log
@@ -65,9 +65,9 @@ func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bo
 		return &wire.Result{Code: wire.Code_REVOKED}, nil
 	}
 	res, err := r.proposeOpen(ctx, o, forwarded)
-	if o.GetBy() == store.OpenedByNode && res.GetRow().GetOwner().GetWorker() == r.cfg.Self().GetWorker() {
+	if o.GetBy() == wire.OpenedByNode && res.GetRow().GetOwner().GetWorker() == r.cfg.Self().GetWorker() {
 		// The next call looks for the session in the local replica. If the wait fails, that call asks the leader.
-		_ = r.cfg.AwaitApplied(ctx, res.GetPosition()>>store.PositionBits)
+		_ = r.cfg.AwaitApplied(ctx, res.GetPosition()>>state.PositionBits)
 	}
 	if version := res.GetRecordVersion(); version != 0 && r.cfg.Cells != nil {
 		r.cfg.Cells.AwaitAnnounced(ctx, version)
@@ -79,7 +79,7 @@ func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bo
 // credentials are revoked. The result is false if an earlier copy of the same command has opened the session, or if the
 // session belongs to another cell.
 func (r *Router) isRevoked(o *wire.OpenSession) (revoked bool) {
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		revoked = st.Revoked(o.GetSession(), o.GetIdentity(), o.GetIssuedUs())
 		if revoked {
 			s := st.Header(o.GetSession())
@@ -116,7 +116,7 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 		return res[0], nil
 	}
 	var known uint64
-	r.cfg.View(func(st *store.Reader) { known = st.Cells().OpenClockUS() })
+	r.cfg.View(func(st *state.Reader) { known = st.Cells().OpenClockUS() })
 	for again := false; ; again = true {
 		o := proto.CloneOf(o) // copied, because the log may still reference the previous command
 		o.DeadlineUs = known + uint64(openGrace/time.Microsecond)
@@ -136,7 +136,7 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 // that seem alive. A client that cannot reach the chosen worker can have another node relay its requests.
 func (r *Router) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	owner := r.cfg.Self()
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		self := st.Worker(owner.GetWorker())
 		if !forwarded && self.GetState() != wire.WorkerState_WORKER_STATE_DRAINING && !self.GetLags() && !st.LacksApp(self, session) {
 			return
@@ -166,7 +166,7 @@ func (r *Router) seemsDead(id string) bool {
 // the nonce by a client with another secret. This saves the log entry that
 // would return the same refusal.
 func (r *Router) isNonceUsedByOtherClient(o *wire.OpenSession) (used bool) {
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		hash, opened := st.LookupOpen(o.GetSession(), o.GetNonce())
 		used = opened && subtle.ConstantTimeCompare(o.GetSecretHash(), hash) == 0
 	})

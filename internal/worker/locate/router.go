@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Timeout bounds a wait for the log, or for the leader to assign an owner. The client then retries.
@@ -41,7 +41,7 @@ type Config struct {
 	// Serving reports whether this node is able to work: to answer requests from other cells, and to take over an idle
 	// session.
 	Serving func() bool
-	View    func(func(*store.Reader))
+	View    func(func(*state.Reader))
 	// Changed returns a channel that is closed at the next change of the local replica.
 	Changed func() <-chan struct{}
 	// CatchUp returns when the local replica has applied all entries that were committed before the call.
@@ -79,7 +79,7 @@ func New(ctx context.Context, cfg Config) *Router { return &Router{cfg: cfg, ctx
 
 // OwnCell returns the id of this node's cell.
 func (r *Router) OwnCell() (id uint32) {
-	r.cfg.View(func(st *store.Reader) { id = st.Cells().ID() })
+	r.cfg.View(func(st *state.Reader) { id = st.Cells().ID() })
 	return id
 }
 
@@ -134,7 +134,7 @@ func (r *Router) locateIn(ctx context.Context, cell uint32, req *wire.LocateReq)
 // hasEnded reports whether the local replica shows that the owner's incarnation has ended. The owner may be a worker of
 // any cell.
 func (r *Router) hasEnded(o *wire.Owner) (ended bool) {
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		ended = st.Cells().AnyWorker(o.GetWorker()).GetIncarnation() >= o.GetIncarnation() && !st.Cells().IsValidCaller(o)
 	})
 	return ended
@@ -152,7 +152,7 @@ func (r *Router) locateHere(ctx context.Context, req *wire.LocateReq) (resp *wir
 	id, hash := req.GetSession(), req.GetSecretHash()
 	resp = &wire.LocateResp{}
 	var loc *wire.Location
-	r.cfg.View(func(st *store.Reader) {
+	r.cfg.View(func(st *state.Reader) {
 		loc = st.Location(id)
 		resp.AttemptEnded = req.GetAttempt() != nil && loc.GetEpoch() >= req.GetEpoch() && !st.IsCurrentAttempt(id, req.GetAttempt())
 	})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Hooks runs the application's authorization hooks on the session's state in the local replica. The methods return the
@@ -57,7 +57,7 @@ type Peers interface {
 // has several cells or uses apps.
 type Config struct {
 	Self   string // the node's id
-	View   func(func(*store.Reader))
+	View   func(func(*state.Reader))
 	Router Router
 	Hooks  Hooks
 	Peers  Peers

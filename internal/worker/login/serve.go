@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Serve decides what a user may do in a session of this cell, from a cached result or by running the authorization
@@ -62,8 +62,8 @@ func (s *Service) recall(req *wire.LoginReq) *wire.LoginResp {
 	return &wire.LoginResp{Location: loc, Login: a.Login}
 }
 
-func (s *Service) read(session string) (loc *wire.Location, sum store.Summary) {
-	s.cfg.View(func(st *store.Reader) {
+func (s *Service) read(session string) (loc *wire.Location, sum state.Summary) {
+	s.cfg.View(func(st *state.Reader) {
 		loc = st.Location(session)
 		sum, _ = st.Session(session)
 	})
@@ -111,7 +111,7 @@ func (s *Service) answerHere(ctx context.Context, req *wire.LoginReq) (*wire.Log
 func (s *Service) answerElsewhere(ctx context.Context, req *wire.LoginReq, lack error) (*wire.LoginResp, error) {
 	var workers []*wire.WorkerRow
 	var hasApp, hadApp bool
-	s.cfg.View(func(st *store.Reader) {
+	s.cfg.View(func(st *state.Reader) {
 		id := req.GetSession()
 		hasApp, hadApp = st.Worker(s.cfg.Self).HasApp(id), st.HasAppToken(id) && st.HasHadApp(id)
 		workers = slices.DeleteFunc(st.Workers(), func(w *wire.WorkerRow) bool {

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Config holds the dependencies of a Source and a Target. All fields but SourceCells are required.
@@ -28,7 +28,7 @@ type Config struct {
 
 	// View reads the local replica. Changed returns a channel that is closed when the replica advances, or when Seals
 	// has a new key.
-	View    func(func(*store.Reader))
+	View    func(func(*state.Reader))
 	Changed func() <-chan struct{}
 	// Propose submits commands and does not block. The callback is called once, on another goroutine, and must not block.
 	Propose func(cmds []*wire.Command, done func([]*wire.Result, error))

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Source moves a worker's sessions to other nodes (ARCHITECTURE.md, "Life of a move", steps 4 to 7, and rules H1 to H3).
@@ -147,7 +147,7 @@ func (src *Source) awaitMigrationBegun(ctx context.Context, m *wire.Migration) e
 	for {
 		changed := src.cfg.Changed()
 		var seen *wire.Migration
-		src.cfg.View(func(st *store.Reader) { seen = st.Migration(m.GetId()) })
+		src.cfg.View(func(st *state.Reader) { seen = st.Migration(m.GetId()) })
 		switch {
 		case seen == nil:
 		case seen.GetPhase() != wire.Phase_PHASE_BEGUN:

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The source's side of a batch. Its sessions take the steps of a move together. A session that would hold up the others
@@ -267,8 +267,8 @@ func (b *outgoingBatch) finish(moved []string) {
 // hasLaterEpoch reports whether the local replica shows a moving session in a later epoch than the one in which the
 // move began.
 func (src *Source) hasLaterEpoch(m *wire.Migration) bool {
-	var sum store.Summary
-	src.cfg.View(func(st *store.Reader) { sum, _ = st.Session(m.GetSession()) })
+	var sum state.Summary
+	src.cfg.View(func(st *state.Reader) { sum, _ = st.Session(m.GetSession()) })
 	return sum.Epoch > m.GetSourceEpoch()
 }
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Target receives a worker's sessions from other nodes (ARCHITECTURE.md, "Life of a move", steps 3, 4 and 6 to 8).
@@ -138,7 +138,7 @@ func (t *Target) findOrRegisterIncoming(id uint64, session string) *incoming {
 // localMigration returns the migration with the given id from the local replica, or nil. If a session id is given, the
 // migration must be for that session, because a request may carry the id of another cell's migration.
 func (t *Target) localMigration(id uint64, session string) (m *wire.Migration) {
-	t.cfg.View(func(st *store.Reader) { m = st.Migration(id) })
+	t.cfg.View(func(st *state.Reader) { m = st.Migration(id) })
 	if session != "" && session != m.GetSession() {
 		return nil
 	}
@@ -222,9 +222,9 @@ func (t *Target) rejectIfMigrationEnded(key incomingKey) {
 	}
 	var m *wire.Migration
 	var past bool
-	t.cfg.View(func(st *store.Reader) {
+	t.cfg.View(func(st *state.Reader) {
 		m = st.Migration(id)
-		past = st.Index() >= id>>store.PositionBits
+		past = st.Index() >= id>>state.PositionBits
 	})
 	switch m.GetPhase() {
 	case wire.Phase_PHASE_ABORTED, wire.Phase_PHASE_FAILED:

@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -16,7 +16,7 @@ import (
 func TestExpectedAsItEnds(t *testing.T) {
 	inWorld(t, alone, func(w *world) {
 		abort := sync.OnceFunc(w.abort)
-		w.target.cfg.View = func(read func(*store.Reader)) {
+		w.target.cfg.View = func(read func(*state.Reader)) {
 			w.log.View(read)
 			abort()
 		}

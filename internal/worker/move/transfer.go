@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The source's side of a transfer ("Life of a move", step 6): the calls, and
@@ -178,7 +178,7 @@ func (t *outgoingTransfer) prepareRetry() error {
 // deadline has passed.
 func (src *Source) checkMigrationPending(id uint64) (m *wire.Migration, err error) {
 	var now uint64
-	src.cfg.View(func(st *store.Reader) { m, now = st.Migration(id), st.TimeUS() })
+	src.cfg.View(func(st *state.Reader) { m, now = st.Migration(id), st.TimeUS() })
 	switch {
 	case m.GetPhase() != wire.Phase_PHASE_BEGUN:
 		return m, wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over: %s", m.GetWhy())

@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // The clients that connect to the target while the source still serves ("Life of a move", step 4).
@@ -40,7 +40,7 @@ func (t *Target) CheckToken(f *wire.AttachReq) (Entrance, error) {
 	in := cmp.Or(t.findOrRegisterIncoming(f.GetMigration(), f.GetSession()), t.findOrRegisterIncoming(f.GetMigration(), ""))
 	var m *wire.Migration
 	var now uint64
-	t.cfg.View(func(st *store.Reader) {
+	t.cfg.View(func(st *state.Reader) {
 		m = st.Migration(f.GetMigration())
 		now = st.TimeUS()
 	})

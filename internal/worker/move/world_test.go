@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/migrate"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -88,9 +88,9 @@ func inWorld(t *testing.T, ids []string, test func(*world)) {
 		from, to := w.register("source"), w.register("target")
 		w.source = NewSource(w.ctx, w.config(from))
 		w.target = NewTarget(w.ctx, w.config(to))
-		w.log.Subscribe(func(events []store.Event) {
+		w.log.Subscribe(func(events []state.Event) {
 			for _, e := range events {
-				if e.Kind == store.EventMigration {
+				if e.Kind == state.EventMigration {
 					w.target.CheckMigration(e.Migration)
 				}
 			}
@@ -309,7 +309,7 @@ func (s *session) LastChange() (position uint64, known bool) {
 	if s.isStale {
 		return 0, false
 	}
-	s.w.log.View(func(st *store.Reader) { position = st.Header(s.id).Change })
+	s.w.log.View(func(st *state.Reader) { position = st.Header(s.id).Change })
 	return position, true
 }
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func TestSlowCommitsStopLargeOutputs(t *testing.T) {
@@ -30,7 +30,7 @@ func TestSlowCommitsStopLargeOutputs(t *testing.T) {
 				<-commit
 				return nil, nil
 			},
-			View: func(func(*store.Reader)) {}, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
+			View: func(func(*state.Reader)) {}, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler),
 		})
 		start := func(output string) int64 {
 			r.Start(handler.TaskAttempt{Name: "emit", Input: []byte(strconv.Quote(output))}, func() {})

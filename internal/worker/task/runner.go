@@ -18,7 +18,7 @@ import (
 	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 // Definition is a task of the application.
@@ -68,7 +68,7 @@ type Config struct {
 	// HasEnded asks another cell whether an attempt was cancelled or replaced, or its session has ended; see
 	// locate.Router.HasAttemptEnded. It is called only for sessions in other cells.
 	HasEnded func(ctx context.Context, session string, epoch uint64, attempt *wire.AttemptRef) bool
-	View     func(func(*store.Reader))
+	View     func(func(*state.Reader))
 	Clock    env.Clock
 	Log      *slog.Logger
 }

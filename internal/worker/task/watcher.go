@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 const (
@@ -84,7 +84,7 @@ func (ws *watcher) check(w *watch) {
 	}
 	w.isScheduled.Store(false)
 	var isHere, hasEnded bool
-	ws.cfg.View(func(st *store.Reader) {
+	ws.cfg.View(func(st *state.Reader) {
 		_, isHere = st.Cells().CellOf(w.Session)
 		isWanted := st.IsCurrentAttempt(w.Session, w.Ref) && !st.Header(w.Session).Closing
 		hasEnded = st.Index() >= w.Index && (isHere && !isWanted || !st.IsValidOwner(w.Runner))

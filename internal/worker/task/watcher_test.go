@@ -10,13 +10,14 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/store/state"
 )
 
 func TestIdleAttemptIsCheckedOnlyAfterEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var views atomic.Int32
 		replica := store.New()
-		r := NewRunner(Config{Clock: env.OSClock{}, View: func(read func(*store.Reader)) {
+		r := NewRunner(Config{Clock: env.OSClock{}, View: func(read func(*state.Reader)) {
 			views.Add(1)
 			read(replica.Reader)
 		}})

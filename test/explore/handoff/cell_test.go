@@ -94,7 +94,7 @@ func (k *catalog) cellOf(s *store.Store) *cell {
 }
 
 // keyOf encodes the tables that the scopes use, without log positions.
-func keyOf(r *store.Reader) []byte {
+func keyOf(r *tables.Reader) []byte {
 	t, cells := storetest.Dump(r), r.Cells()
 	key := fmt.Append(nil, t.TimeUS, t.Epochs, cells.HasImported(moving))
 	key = appendKey(key, t.Cluster)
