@@ -147,9 +147,15 @@ func moveToFront(list []string, i int) {
 
 // call sends req to the nodes as tryNodes does, and decodes the response.
 func call[Req, Resp any](ctx context.Context, a *Client, m Method[Req, Resp], req Req) (resp Resp, err error) {
+	err = a.callJSON(ctx, Method[any, any](m), req, &resp)
+	return resp, err
+}
+
+// callJSON is the part of call that is the same for all methods. resp is a pointer to the response.
+func (a *Client) callJSON(ctx context.Context, m Method[any, any], req, resp any) error {
 	body, err := json.Marshal(req)
 	if err != nil {
-		return resp, err
+		return err
 	}
 	if m.Access == Changes && a.cfg.BeforeChange != nil {
 		a.cfg.BeforeChange(ctx)
@@ -159,10 +165,10 @@ func call[Req, Resp any](ctx context.Context, a *Client, m Method[Req, Resp], re
 		out.Reset()
 		return !m.Once, a.http.Post(ctx, addr, a.pathOf(m.Path), body, &out)
 	})
-	if err == nil {
-		err = json.Unmarshal(out.Bytes(), &resp)
+	if err != nil {
+		return err
 	}
-	return resp, err
+	return json.Unmarshal(out.Bytes(), resp)
 }
 
 // ErrNoAnswer is part of the error, with the code UNAVAILABLE, of a request that reached no node.

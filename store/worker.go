@@ -189,28 +189,12 @@ func applyReportApps(tx *state.Tx, c *wire.ReportApps, res *wire.Result) {
 		res.Code = wire.Code_BAD_REQUEST
 	case !tx.IsValidOwner(c.GetOwner()):
 		res.Code = wire.Code_STALE_INCARNATION
-	case ReportsNothingNew(c, old):
+	case state.ReportsNothingNew(c, old):
 		res.Duplicate = true
 	default:
-		apps, expiry := appsAfter(c, old)
+		apps, expiry := state.AppsAfter(c, old)
 		updateWorker(tx, old, func(w *wire.WorkerRow) { w.Apps, w.FormerApps, w.ExpiryApps = apps, formerApps(old, apps), expiry })
 	}
-}
-
-// ReportsNothingNew reports whether the worker's row w already has the apps that c reports, so that the worker need not
-// propose c.
-func ReportsNothingNew(c *wire.ReportApps, w *wire.WorkerRow) bool {
-	apps, expiry := appsAfter(c, w)
-	return slices.Equal(apps, w.GetApps()) && slices.Equal(expiry, w.GetExpiryApps())
-}
-
-// appsAfter returns the values of w.Apps and w.ExpiryApps after the report c. They are the prefixes of the session ids
-// for which the worker has an app, and of those whose app has an expiry hook. A prefix stays in ExpiryApps while its
-// app is disconnected, so that sessions do not expire without their hook meanwhile.
-func appsAfter(c *wire.ReportApps, w *wire.WorkerRow) (apps, expiry []string) {
-	now := &wire.WorkerRow{Apps: wire.ReducePrefixes(slices.Clone(c.GetPrefixes()))}
-	expiry = slices.Concat(c.GetExpiryPrefixes(), slices.DeleteFunc(slices.Clone(w.GetExpiryApps()), now.HasApp))
-	return now.Apps, wire.ReducePrefixes(expiry[:min(len(expiry), wire.AppPrefixesMax)])
 }
 
 // formerApps returns the prefixes of session ids for which the worker w has had an app, but has none any more, the most

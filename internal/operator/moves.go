@@ -41,7 +41,8 @@ func (o *Operator) Migrate(ctx context.Context, req admin.MigrateRequest) (admin
 	if o.cells.enabled() {
 		return callSessionCell(ctx, o, req.Session, admin.MethodMigrate, req)
 	}
-	return viaLeader(o, admin.MethodMigrate, o.migrateSession)(ctx, req)
+	migrate := o.viaLeader(methodOf(admin.MethodMigrate), untyped(o.migrateSession))
+	return typed[admin.MigrationInfo](migrate(ctx, req))
 }
 
 func (o *Operator) migrateSession(ctx context.Context, req admin.MigrateRequest) (admin.MigrationInfo, error) {

@@ -159,9 +159,9 @@ type Config struct {
 type Operator struct {
 	cfg      Config
 	routes   map[string]guardedRoute // by path
-	handlers map[string]any          // by path: the typed handlers of addRoute, for Viewer
-	// cellHandlers holds, by path, the typed handlers that cover this node's cell.
-	cellHandlers map[string]any
+	handlers map[string]anyHandler   // by path: the handlers of addRoute, for Viewer
+	// cellHandlers holds, by path, the handlers that cover this node's cell.
+	cellHandlers map[string]anyHandler
 	cells        cellDirectory
 	backups      chan struct{} // semaphore
 }
@@ -171,8 +171,8 @@ func New(cfg Config) *Operator {
 	o := &Operator{
 		cfg:          cfg,
 		routes:       map[string]guardedRoute{},
-		handlers:     map[string]any{},
-		cellHandlers: map[string]any{},
+		handlers:     map[string]anyHandler{},
+		cellHandlers: map[string]anyHandler{},
 		backups:      make(chan struct{}, backupsMax),
 	}
 	o.cells = cellDirectory{&o.cfg}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -33,8 +34,9 @@ func (o *Operator) addRoutes() {
 	addFirstCellRoute(o, admin.MethodSetLimits, whenServing(o, o.setLimits))
 	addUpgradeRoutes(o)
 	addClusterRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump, requireCell(o, admin.MethodDecideTimeJump))
-	addLocalRoute(o, admin.MethodDebug, jsonRoute(o.debug))
-	addLocalRoute(o, admin.MethodBackup, o.serveBackup)
+	debug := methodOf(admin.MethodDebug)
+	o.addLocalRoute(debug, jsonRoute(debug.request, untyped(o.debug)))
+	o.addLocalRoute(methodOf(admin.MethodBackup), o.serveBackup)
 	addRoute(o, admin.MethodBackupPolicy, backupPolicy{&o.cfg}.get)
 	addClusterRoute(o, admin.MethodRequestBase, backupPolicy{&o.cfg}.requestBase, requireCell(o, admin.MethodRequestBase))
 	addFirstCellRoute(o, admin.MethodSetBackupPolicy, whenServing(o, backupPolicy{&o.cfg}.set))
@@ -151,9 +153,6 @@ type abortedResponse struct{ error }
 
 func (e abortedResponse) Unwrap() error { return e.error }
 
-// A handler executes one method.
-type handler[Req, Resp any] = func(context.Context, Req) (Resp, error)
-
 // ServeHTTP implements http.Handler.
 func (o *Operator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.Path
@@ -189,7 +188,7 @@ type guardedRoute struct {
 
 // needsCurrentState reports whether a method could wait for a quorum, and then act for a caller whom the cluster has revoked
 // meanwhile (P7). The leader checks the callers of its own methods, and the others here must work without a quorum.
-func needsCurrentState[Req, Resp any](m admin.Method[Req, Resp]) bool {
+func needsCurrentState(m method) bool {
 	withoutQuorum := []string{admin.MethodDebug.Path, admin.MethodAudit.Path}
 	return m.Access != admin.Inspects && !m.Leader && !slices.Contains(withoutQuorum, m.Path)
 }
@@ -251,11 +250,11 @@ func readRequest(w http.ResponseWriter, r *http.Request, req any) error {
 	return nil
 }
 
-// jsonRoute returns a route that decodes the request, calls fn and encodes its response.
-func jsonRoute[Req, Resp any](fn handler[Req, Resp]) route {
+// jsonRoute returns a route that decodes a request of the given type, calls fn and encodes its response.
+func jsonRoute(request reflect.Type, fn anyHandler) route {
 	return func(w http.ResponseWriter, r *http.Request) error {
-		var req Req
-		if err := readRequest(w, r, &req); err != nil {
+		req, err := decodeAs(request, func(req any) error { return readRequest(w, r, req) })
+		if err != nil {
 			return err
 		}
 		resp, err := fn(r.Context(), req)
@@ -277,8 +276,8 @@ func whenReady[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, R
 }
 
 // whenCaughtUp is whenReady, except that a leader serves while it is starting: it has applied all committed entries.
-func whenCaughtUp[Req, Resp any](o *Operator, fn handler[Req, Resp]) handler[Req, Resp] {
-	return func(ctx context.Context, req Req) (Resp, error) {
+func (o *Operator) whenCaughtUp(fn anyHandler) anyHandler {
+	return func(ctx context.Context, req any) (any, error) {
 		if o.cfg.Group.IsLeader() {
 			return fn(ctx, req)
 		}

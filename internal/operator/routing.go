@@ -14,41 +14,57 @@ import (
 
 // addRoute makes fn the handler of m. A request goes to the cell that its path names, or else to this node's.
 func addRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
-	addClusterRoute(o, m, fn, nil)
+	o.addClusterRoute(methodOf(m), untyped(fn), nil)
 }
 
 // addClusterRoute is addRoute, but whole serves the requests whose path names no cell, typically with
-// callAllCells. whole may be nil.
+// callAllCells.
 func addClusterRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn, whole handler[Req, Resp]) {
-	addRouteVia(o, m, fn, func(ctx context.Context, req Req) (Resp, error) {
+	o.addClusterRoute(methodOf(m), untyped(fn), untyped(whole))
+}
+
+func (o *Operator) addClusterRoute(m method, fn, whole anyHandler) {
+	o.addRouteVia(m, fn, func(ctx context.Context, req any) (any, error) {
 		name := namedCell(ctx)
 		if name == "" && whole != nil {
 			return whole(ctx, req)
 		}
-		return callNamedCell(ctx, o, name, m, req)
+		return o.callNamedCell(ctx, name, m, req)
 	})
 }
 
 // addFirstCellRoute makes fn the handler of m. All requests go to the first cell.
 func addFirstCellRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
-	addRouteVia(o, m, fn, func(ctx context.Context, req Req) (Resp, error) { return callCell(ctx, o, wire.FirstCell, m, req) })
+	o.addFirstCellRoute(methodOf(m), untyped(fn))
+}
+
+func (o *Operator) addFirstCellRoute(m method, fn anyHandler) {
+	o.addRouteVia(m, fn, func(ctx context.Context, req any) (any, error) { return o.callCell(ctx, wire.FirstCell, m, req) })
 }
 
 // addNodeRoute makes fn the handler of m. A request goes to the cell that its path names, or else to the cell of
 // the node whose name or id node returns. A request that names no node stays here.
 func addNodeRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp], node func(Req) string) {
-	addRouteVia(o, m, fn, func(ctx context.Context, req Req) (Resp, error) {
+	o.addNodeRoute(methodOf(m), untyped(fn), func(req any) string { return node(req.(Req)) })
+}
+
+func (o *Operator) addNodeRoute(m method, fn anyHandler, node func(any) string) {
+	o.addRouteVia(m, fn, func(ctx context.Context, req any) (any, error) {
 		if name := namedCell(ctx); name != "" && node(req) != "" {
-			return callNamedCell(ctx, o, name, m, req)
+			return o.callNamedCell(ctx, name, m, req)
 		}
-		return callNodeCell(ctx, o, node(req), m, req)
+		return o.callNodeCell(ctx, node(req), m, req)
 	})
 }
 
 // addSessionRoute makes fn the handler of m. A request goes to the cell of the session whose id session returns.
 // If that session is in another cell, fn must fail with OTHER_CELL or UNKNOWN_SESSION, and have no effect.
 func addSessionRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp], session func(Req) string) {
-	addRouteVia(o, m, func(ctx context.Context, req Req) (Resp, error) {
+	o.addSessionRoute(methodOf(m), untyped(fn), func(req any) string { return session(req.(Req)) })
+}
+
+func (o *Operator) addSessionRoute(m method, fn anyHandler, session func(any) string) {
+	o.addRouteVia(m, func(ctx context.Context, req any) (any, error) {
 		resp, err := whenServing(o, fn)(ctx, req)
 		if wire.CodeOf(err) == wire.Code_UNKNOWN_SESSION {
 			if cell, here := o.cells.ofSession(session(req)); !here {
@@ -56,13 +72,17 @@ func addSessionRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn h
 			}
 		}
 		return resp, err
-	}, func(ctx context.Context, req Req) (Resp, error) { return callSessionCell(ctx, o, session(req), m, req) })
+	}, func(ctx context.Context, req any) (any, error) { return o.callSessionCell(ctx, session(req), m, req) })
 }
 
 // addRouteVia makes fn the handler of m within a cell, and via its handler in a cluster of several cells.
 func addRouteVia[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn, via handler[Req, Resp]) {
-	inCell := addCellMethod(o, m, fn)
-	serve := whenReady(o, func(ctx context.Context, req Req) (resp Resp, err error) {
+	o.addRouteVia(methodOf(m), untyped(fn), untyped(via))
+}
+
+func (o *Operator) addRouteVia(m method, fn, via anyHandler) {
+	inCell := o.addCellMethod(m, fn)
+	serve := whenReady(o, func(ctx context.Context, req any) (resp any, err error) {
 		if o.cells.enabled() {
 			return via(ctx, req)
 		}
@@ -71,23 +91,27 @@ func addRouteVia[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn, via 
 		}
 		return inCell(ctx, req)
 	})
-	addLocalRoute(o, m, jsonRoute(serve))
+	o.addLocalRoute(m, jsonRoute(m.request, serve))
 	o.handlers[m.Path] = serve
 }
 
 // addLocalRoute makes the node that receives a request for m serve it.
-func addLocalRoute[Req, Resp any](o *Operator, m admin.Method[Req, Resp], serve route) {
+func (o *Operator) addLocalRoute(m method, serve route) {
 	o.routes[m.Path] = guardedRoute{access: m.Access, route: serve, needsCurrent: needsCurrentState(m)}
 }
 
-// addCellMethod makes fn the handler of m for callCell, without adding a route. It returns the function that
-// executes m in this node's cell.
-func addCellMethod[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) handler[Req, Resp] {
+// addCellMethod makes fn the handler of m for callCell, without adding a route.
+func addCellMethod[Req, Resp any](o *Operator, m admin.Method[Req, Resp], fn handler[Req, Resp]) {
+	o.addCellMethod(methodOf(m), untyped(fn))
+}
+
+// addCellMethod also returns the function that executes m in this node's cell.
+func (o *Operator) addCellMethod(m method, fn anyHandler) anyHandler {
 	if m.Leader {
-		serveForwarded(o, m, whenCaughtUp(o, fn))
-		fn = viaLeader(o, m, fn)
+		o.serveForwarded(m, o.whenCaughtUp(fn))
+		fn = o.viaLeader(m, fn)
 	} else {
-		serveForwarded(o, m, whenReady(o, fn))
+		o.serveForwarded(m, whenReady(o, fn))
 	}
 	o.cellHandlers[m.Path] = fn
 	return fn
@@ -105,10 +129,14 @@ func namedCell(ctx context.Context) string {
 // callCell executes m in a cell, which may be this node's; on its leader if m.Leader is set. If another cell is
 // down or has no leader, it returns RETRY, and nothing was executed.
 func callCell[Req, Resp any](ctx context.Context, o *Operator, cell uint32, m admin.Method[Req, Resp], req Req) (Resp, error) {
+	return typed[Resp](o.callCell(ctx, cell, methodOf(m), req))
+}
+
+func (o *Operator) callCell(ctx context.Context, cell uint32, m method, req any) (any, error) {
 	if cell == o.cells.id() {
-		return o.cellHandlers[m.Path].(handler[Req, Resp])(ctx, req)
+		return o.cellHandlers[m.Path](ctx, req)
 	}
-	resp, err := retryWhileNotLeader(ctx, o.cfg.Clock, func(ctx context.Context) (resp Resp, err error) {
+	resp, err := retryWhileNotLeader(ctx, o.cfg.Clock, func(ctx context.Context) (resp any, err error) {
 		addr, leads, err := o.cfg.Cells.Health().FindNode(ctx, cell)
 		if err != nil {
 			return resp, err
@@ -116,7 +144,7 @@ func callCell[Req, Resp any](ctx context.Context, o *Operator, cell uint32, m ad
 		if m.Leader && !leads {
 			return resp, errNoLeader
 		}
-		return forward(ctx, o.cfg.Roster.Peers, addr, m, req)
+		return m.forward(ctx, o.cfg.Roster.Peers, addr, req)
 	})
 	if wire.CodeOf(err) == wire.Code_NOT_LEADER {
 		err = wire.Errorf(wire.Code_RETRY, "cell %s has no leader at the moment: retry", o.cfg.Cells.Name(cell))
@@ -125,28 +153,26 @@ func callCell[Req, Resp any](ctx context.Context, o *Operator, cell uint32, m ad
 }
 
 // callNamedCell executes m in the cell with the given name, or in this node's cell for "".
-func callNamedCell[Req, Resp any](
-	ctx context.Context,
-	o *Operator,
-	name string,
-	m admin.Method[Req, Resp],
-	req Req,
-) (resp Resp, err error) {
+func (o *Operator) callNamedCell(ctx context.Context, name string, m method, req any) (resp any, err error) {
 	cell, err := o.cells.findID(name)
 	if err != nil {
 		return resp, err
 	}
-	return callCell(ctx, o, cell, m, req)
+	return o.callCell(ctx, cell, m, req)
 }
 
 // callNodeCell executes m in the cell of the node with the given name or id. If no cell has that node, it uses
 // this node's cell.
 func callNodeCell[Req, Resp any](ctx context.Context, o *Operator, node string, m admin.Method[Req, Resp], req Req) (resp Resp, err error) {
+	return typed[Resp](o.callNodeCell(ctx, node, methodOf(m), req))
+}
+
+func (o *Operator) callNodeCell(ctx context.Context, node string, m method, req any) (resp any, err error) {
 	_, cell, err := o.cells.findWorker(node)
 	if err != nil && wire.CodeOf(err) != wire.Code_UNKNOWN_WORKER {
 		return resp, err
 	}
-	return callCell(ctx, o, cell, m, req)
+	return o.callCell(ctx, cell, m, req)
 }
 
 // methodNextCell returns the cell to try next for a session, after a cell has responded with OTHER_CELL.
@@ -160,8 +186,12 @@ func callSessionCell[Req, Resp any](
 	m admin.Method[Req, Resp],
 	req Req,
 ) (resp Resp, err error) {
+	return typed[Resp](o.callSessionCell(ctx, session, methodOf(m), req))
+}
+
+func (o *Operator) callSessionCell(ctx context.Context, session string, m method, req any) (resp any, err error) {
 	err = o.cfg.Cells.Follow(session, func(cell uint32) (next uint32, elsewhere bool, err error) {
-		if resp, err = callCell(ctx, o, cell, m, req); wire.CodeOf(err) != wire.Code_OTHER_CELL {
+		if resp, err = o.callCell(ctx, cell, m, req); wire.CodeOf(err) != wire.Code_OTHER_CELL {
 			return 0, false, err
 		}
 		next, err = callCell(ctx, o, cell, methodNextCell, admin.SessionRef{ID: session})

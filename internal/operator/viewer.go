@@ -15,7 +15,7 @@ func NewViewer(o *Operator) Viewer { return Viewer{o} }
 
 // callHandler calls the handler that addRoute has bound to m.
 func callHandler[Req, Resp any](ctx context.Context, v Viewer, m admin.Method[Req, Resp], req Req) (Resp, error) {
-	return v.o.handlers[m.Path].(handler[Req, Resp])(ctx, req)
+	return typed[Resp](v.o.handlers[m.Path](ctx, req))
 }
 
 // Status calls admin.MethodStatus.

@@ -111,3 +111,19 @@ func (c Cells) AppMissingIn(cell uint32) string {
 	}
 	return ""
 }
+
+// ReportsNothingNew reports whether the worker's row w already has the apps that c reports, so that the worker need not
+// propose c.
+func ReportsNothingNew(c *wire.ReportApps, w *wire.WorkerRow) bool {
+	apps, expiry := AppsAfter(c, w)
+	return slices.Equal(apps, w.GetApps()) && slices.Equal(expiry, w.GetExpiryApps())
+}
+
+// AppsAfter returns the values of w.Apps and w.ExpiryApps after the report c. They are the prefixes of the session ids
+// for which the worker has an app, and of those whose app has an expiry hook. A prefix stays in ExpiryApps while its
+// app is disconnected, so that sessions do not expire without their hook meanwhile.
+func AppsAfter(c *wire.ReportApps, w *wire.WorkerRow) (apps, expiry []string) {
+	now := &wire.WorkerRow{Apps: wire.ReducePrefixes(slices.Clone(c.GetPrefixes()))}
+	expiry = slices.Concat(c.GetExpiryPrefixes(), slices.DeleteFunc(slices.Clone(w.GetExpiryApps()), now.HasApp))
+	return now.Apps, wire.ReducePrefixes(expiry[:min(len(expiry), wire.AppPrefixesMax)])
+}

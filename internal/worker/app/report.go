@@ -7,7 +7,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -81,7 +80,7 @@ func (p *Pool) Report(
 			ExpiryPrefixes: expiryPrefixesOf(conns),
 		}
 		p.cfg.View(func(st *state.Reader) {
-			isCurrent = !st.IsValidOwner(report.Owner) || store.ReportsNothingNew(report, st.Worker(report.Owner.GetWorker()))
+			isCurrent = !st.IsValidOwner(report.Owner) || state.ReportsNothingNew(report, st.Worker(report.Owner.GetWorker()))
 		})
 		changed = p.changed
 		if !isCurrent {
