@@ -78,10 +78,10 @@ LONGEST = ./test/sim ./server ./cluster ./cli ./store
 PACKAGES_AT_ONCE ?= 3
 
 # The packages that serve a client's requests. make race-others has the other packages with goroutines.
-CONCURRENT = ./internal/worker ./internal/client ./rpcnet/... ./internal/gateway/web ./internal/env/gopool
+CONCURRENT = ./worker ./internal/client ./rpcnet ./gateway/web ./internal/env/gopool
 
 # Packages whose tests start nodes. make test neither runs nor links them.
-NODE_PACKAGES = ./server ./cluster ./cli ./backend ./examples/agent ./examples/logins ./internal/gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
+NODE_PACKAGES = ./server ./cluster ./cli ./backend ./examples/agent ./examples/logins ./gateway/httpapi ./test/backup ./test/bench/scenario ./test/damage ./test/deploy ./test/disk ./test/erasure ./test/install ./test/matrix ./test/lines ./test/paths ./test/sim ./test/traces ./test/tutorials ./test/upgrade
 
 MODULE = github.com/baton-cluster/baton
 TESTED = $(patsubst $(MODULE)%,.%,$(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...))
@@ -145,7 +145,7 @@ RACETEST = $(GOTEST) -timeout 1h -short -race -exec 'env CGO_ENABLED=0'
 .PHONY: race-others
 race-others: export GORACE = suppressions=$(CURDIR)/test/race.supp
 race-others: ## the race detector on the packages that make race leaves out, if they have goroutines, and on both passes of the worker's tests
-	$(RACETEST) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(filter-out ./internal/worker,$(CONCURRENT)) $(CROWDED) ./internal/raft/lease ./test/mutants)")
+	$(RACETEST) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(filter-out ./worker,$(CONCURRENT)) $(CROWDED) ./cluster/lease ./test/mutants)")
 	$(RACETEST) -p 1 -parallel 1 $(CROWDED)
 	cd test/jepsen-lite && $(RACETEST) ./...
 
@@ -187,7 +187,7 @@ sdk: ## build the TypeScript SDK, if Node.js 20 or later is installed
 
 .PHONY: jsclient
 jsclient: sdk ## write /baton.js again, after a change of the client in sdk/typescript
-	cd sdk/typescript && npm run --silent minify -- --outfile=../../internal/gateway/web/jsclient/baton.mjs
+	cd sdk/typescript && npm run --silent minify -- --outfile=../../gateway/web/jsclient/baton.mjs
 
 .PHONY: fuzz-smoke
 fuzz-smoke: ## run every fuzz target for FUZZTIME=10s

@@ -8,7 +8,7 @@ import "io"
 // a status of 400 or above, and the body {"code": "…", "message": "…"}.
 //
 // To add a method, declare it here, give [Client] a method that calls it, and bind it to a
-// handler in internal/operator/routes.go.
+// handler in server/internal/operator/routes.go.
 type Method[Req, Resp any] struct {
 	Path string
 	// Access is required. Unless it is Inspects, the node puts the caller's name into the field By of

@@ -4,10 +4,10 @@ import (
 	"context"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/node/listing"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/worker/backend"
+	"github.com/baton-cluster/baton/worker/listing"
 )
 
 // Backend has the methods with which a [server.Node] reaches sessions. Unlike the methods of a Cluster,

@@ -25,8 +25,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/lab/memcluster"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/lab/memcluster"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store/state"
 )

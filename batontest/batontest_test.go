@@ -16,7 +16,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/lab/memlog"
+	"github.com/baton-cluster/baton/lab/memlog"
 	"github.com/baton-cluster/baton/server"
 )
 

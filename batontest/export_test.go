@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/memlog"
-	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/lab/memlog"
+	"github.com/baton-cluster/baton/worker/backend"
 )
 
 // Log returns the cluster's log, for faults and for counts of work.

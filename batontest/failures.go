@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker"
 )
 
 // FailedWork settles, and returns the number of alarms, results of tasks and returned messages that a session keeps

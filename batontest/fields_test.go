@@ -12,8 +12,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/worker"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
 type (

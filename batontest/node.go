@@ -8,11 +8,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/lab/memcluster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/internal/worker/muxparts"
+	"github.com/baton-cluster/baton/lab/memcluster"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/worker/handler"
+	"github.com/baton-cluster/baton/worker/muxparts"
 )
 
 const nodeCount = 3

@@ -12,10 +12,10 @@ import (
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/kv"
-	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/worker/backend"
 )
 
 const (

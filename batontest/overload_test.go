@@ -12,10 +12,10 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/lab/memlog"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/worker/backend"
 )
 
 // A log that commits 1,000 proposals a second gets 3,000 calls a second, half of them as from the HTTP API. Clients wait,

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/lab/memcluster"
-	"github.com/baton-cluster/baton/internal/net/memnet"
+	"github.com/baton-cluster/baton/lab/memcluster"
+	"github.com/baton-cluster/baton/rpcnet/memnet"
 )
 
 // Client returns a client of the cluster with the identity user; "" is anonymous. It may open any

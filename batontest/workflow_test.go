@@ -17,12 +17,12 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/lab/memlog"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/worker"
+	"github.com/baton-cluster/baton/worker/backend"
 )
 
 // This file has the tests of workflows that need the log. The others are in test/application.

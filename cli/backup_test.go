@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/backup/archive"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/pki"
 )
 

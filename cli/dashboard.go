@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/net/httphost"
-	"github.com/baton-cluster/baton/internal/observe/dashboard"
+	"github.com/baton-cluster/baton/rpcnet/httphost"
+	"github.com/baton-cluster/baton/server/dashboard"
 )
 
 func newDashboardCmd(con *console) *cobra.Command {

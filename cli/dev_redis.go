@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/baton-cluster/baton/internal/gateway/redis"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/gateway/redis"
+	"github.com/baton-cluster/baton/lab/localcluster"
 )
 
 // devAgent is the Redis agent of the command "dev". Without an address it does nothing.

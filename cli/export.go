@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/operator/restore"
+	"github.com/baton-cluster/baton/backup/restore"
 )
 
 // notCarried says what does not survive an export and its import.

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/lab/cliext"
+	"github.com/baton-cluster/baton/cli/internal/extension"
 )
 
-// extensionConsole implements cliext.Console.
+// extensionConsole implements extension.Console.
 type extensionConsole struct{ con *console }
 
 func (e extensionConsole) Run(body func(context.Context, []string) error) func(*cobra.Command, []string) error {
@@ -35,11 +35,11 @@ func (e extensionConsole) Colorize(w io.Writer, good bool, text string) string {
 	return e.con.colorize(w, ansiRed, text)
 }
 
-func (extensionConsole) AddClientFlags(cmd *cobra.Command) func() (cliext.Cluster, error) {
+func (extensionConsole) AddClientFlags(cmd *cobra.Command) func() (extension.Cluster, error) {
 	var u clientFlags
 	u.addFlags(cmd)
-	return func() (cliext.Cluster, error) {
-		return cliext.Cluster{
+	return func() (extension.Cluster, error) {
+		return extension.Cluster{
 			MgmtAddrs: u.addrs,
 			UserAddrs: u.userAddrs,
 			PKI:       u.pki,
@@ -49,7 +49,7 @@ func (extensionConsole) AddClientFlags(cmd *cobra.Command) func() (cliext.Cluste
 	}
 }
 
-func (extensionConsole) NameCluster(ctx context.Context, c cliext.Cluster) {
+func (extensionConsole) NameCluster(ctx context.Context, c extension.Cluster) {
 	clusterChoiceOf(ctx).name(ctx, c.MgmtAddrs, c.PKI)
 }
 

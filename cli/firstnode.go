@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/recovery"
 )
 
 // defaultVoters is the number of voters until the setting target-voters has a value.

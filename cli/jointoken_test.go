@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 )
 
 // TestJoinTokenCommands: a process that has a token and no certificate becomes a

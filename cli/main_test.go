@@ -16,8 +16,8 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/baton-cluster/baton/cli/extras"
-	"github.com/baton-cluster/baton/internal/lab/checker"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/checker"
+	"github.com/baton-cluster/baton/lab/localcluster"
 )
 
 // runAsBaton makes the test binary be the product: for the nodes that a cluster

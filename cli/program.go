@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/lab/cliext"
+	"github.com/baton-cluster/baton/cli/internal/extension"
 )
 
 // program is one run of the command line. Its fields hold everything that comes from the operating
@@ -207,8 +207,8 @@ func (p *program) commandGroups() []commandGroup {
 		{"Back up and recover", []*cobra.Command{newSnapshotCmd(con), newRecoverCmd(con), newFenceCmd(con), newTimeJumpCmd(con)}},
 		{"Measure", nil},
 	}
-	if cliext.Commands != nil {
-		further := cliext.Commands(extensionConsole{con})
+	if extension.Commands != nil {
+		further := extension.Commands(extensionConsole{con})
 		for i, g := range groups {
 			groups[i].commands = append(g.commands, further[g.title]...)
 		}

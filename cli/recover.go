@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/env/fileowner"
-	"github.com/baton-cluster/baton/internal/node/recovery"
+	"github.com/baton-cluster/baton/server/recovery"
 )
 
 func newRecoverCmd(con *console) *cobra.Command {

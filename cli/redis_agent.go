@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/gateway/redis"
-	"github.com/baton-cluster/baton/internal/net/httphost"
+	"github.com/baton-cluster/baton/gateway/redis"
+	"github.com/baton-cluster/baton/rpcnet/httphost"
 )
 
 type agentFlags struct {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/gateway/redis"
+	"github.com/baton-cluster/baton/gateway/redis"
 )
 
 func newRedisCmd(con *console) *cobra.Command {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup/archive"
+	"github.com/baton-cluster/baton/backup/restore"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/internal/operator/restore"
 )
 
 const (

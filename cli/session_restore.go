@@ -13,7 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/operator/restore"
+	"github.com/baton-cluster/baton/backup/restore"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/node/rules"
+	"github.com/baton-cluster/baton/server/accessrules"
 )
 
 // clusterSettings are all settings of a cluster, as "settings" prints them.
@@ -148,7 +148,7 @@ func parseSettings(args []string, now admin.Limits) (c settingsChange, err error
 		if value == "" || !settingName.MatchString(name) { // an unset variable in a script must not turn anything off
 			return c, errors.New("each setting must be NAME=VALUE, such as backup-retain=30d; the value none removes a quota or a target")
 		}
-		if slices.Contains(rules.Names, name) {
+		if slices.Contains(accessrules.Names, name) {
 			access[name] = value
 			c.limits.Access = access
 		} else if strings.HasPrefix(name, backupPrefix) {

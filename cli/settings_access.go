@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/node/rules"
+	"github.com/baton-cluster/baton/server/accessrules"
 )
 
 const accessHelp = `Access of clients:
@@ -23,8 +23,8 @@ const accessHelp = `Access of clients:
 `
 
 func printAccess(w io.Writer, a admin.AccessRules) {
-	for _, name := range rules.Names {
-		printSetting(w, name, cmp.Or(a[name], rules.Default(name)+" (not set)"))
+	for _, name := range accessrules.Names {
+		printSetting(w, name, cmp.Or(a[name], accessrules.Default(name)+" (not set)"))
 	}
 }
 
@@ -33,12 +33,12 @@ var errNoKeyFile = errors.New("auth: want tokens, anyone, the URL of a key set, 
 // loadAccess replaces the path of a key file in a by its text, and returns the checked rules. So a private key never
 // leaves this machine.
 func loadAccess(a admin.AccessRules) (admin.AccessRules, error) {
-	if file := a["auth"]; rules.NamesKeys(file) && !strings.Contains(file, "://") && !strings.Contains(file, "-----BEGIN") {
+	if file := a["auth"]; accessrules.NamesKeys(file) && !strings.Contains(file, "://") && !strings.Contains(file, "-----BEGIN") {
 		text, _ := os.ReadFile(file) // its error quotes the value, which might be a secret
 		if !strings.Contains(string(text), "-----BEGIN") {
 			return nil, errNoKeyFile
 		}
 		a["auth"] = string(text)
 	}
-	return rules.Check(a)
+	return accessrules.Check(a)
 }

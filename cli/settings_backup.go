@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/server/backup/s3"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/s3"
 )
 
 // backupPrefix begins the name of each setting of the backup policy.

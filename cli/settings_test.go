@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/internal/node/recovery"
-	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/server/backup/s3"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/archive"
+	"github.com/baton-cluster/baton/backup/s3"
+	"github.com/baton-cluster/baton/server/recovery"
 )
 
 // snapshotTimeout is how long "snapshot save" waits for the next byte by default. It is long because a node collects

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup/archive"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/archive"
 )
 
 // progressEvery is the time between two lines of progress.

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-cluster/baton/backup"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
-	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
 

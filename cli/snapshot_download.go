@@ -15,10 +15,10 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/node/recovery"
-	"github.com/baton-cluster/baton/internal/node/resources"
-	"github.com/baton-cluster/baton/internal/transfer"
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/transfer"
+	"github.com/baton-cluster/baton/server/recovery"
+	"github.com/baton-cluster/baton/server/resources"
 )
 
 // savedJSON is the output of "snapshot save". SnapshotInfo is nil if the nodes have encrypted the backup.

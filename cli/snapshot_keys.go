@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/backup"
 )
 
 func newSnapshotKeygenCmd(con *console) *cobra.Command {

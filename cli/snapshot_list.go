@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/archive"
 )
 
 // listedJSON is the output of "snapshot list".

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/internal/node/recovery"
-	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/backup/archive"
 	"github.com/baton-cluster/baton/internal/pki"
+	"github.com/baton-cluster/baton/server/recovery"
+	"github.com/baton-cluster/baton/server/resources"
 )
 
 // restoredJSON is the output of "snapshot restore".

@@ -11,9 +11,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/internal/node/resources"
-	"github.com/baton-cluster/baton/internal/rehearsal"
+	"github.com/baton-cluster/baton/backup/archive"
+	"github.com/baton-cluster/baton/cli/rehearsal"
+	"github.com/baton-cluster/baton/server/resources"
 )
 
 // reserveCheckEvery is how often a rehearsal checks that it leaves the reserve of a node's disk free.

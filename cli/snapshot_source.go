@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/s3"
+	"github.com/baton-cluster/baton/backup/transfer"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/transfer"
-	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
 // snapshotSourceHelp describes the argument of the commands that read a backup.

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/internal/node/recovery"
+	"github.com/baton-cluster/baton/backup/archive"
+	"github.com/baton-cluster/baton/server/recovery"
 )
 
 // snapshotVerify is the command "snapshot verify".

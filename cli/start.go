@@ -19,11 +19,11 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/s3"
+	"github.com/baton-cluster/baton/cli/internal/extension"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/lab/cliext"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
 // startFlags are the flags of "start".
@@ -251,8 +251,8 @@ func (s *startFlags) validate(own *handlers.Mux) (*handlers.Mux, slog.Level, err
 		mux = own
 	case s.app == "kv":
 		mux = handlers.KV()
-	case s.app == "demo" && cliext.DemoMux != nil: // only the command demo starts such nodes, so the help omits this value
-		mux = cliext.DemoMux(s.name)
+	case s.app == "demo" && extension.DemoMux != nil: // only the command demo starts such nodes, so the help omits this value
+		mux = extension.DemoMux(s.name)
 	case s.app == "none":
 	default:
 		errs = append(errs, fmt.Errorf("--app %q: want kv or none", s.app))

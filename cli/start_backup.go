@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/s3"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
 func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {

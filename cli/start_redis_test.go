@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/lab/pkitest"
+	"github.com/baton-cluster/baton/internal/pki/pkitest"
 )
 
 // TestRedisCertificateIsRenewed: clients of the Redis port get the new certificate without

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/backup/archive"
 )
 
 // printBackupStatus prints the lines of "status" about backups.

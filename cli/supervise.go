@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/supervise"
 )
 
 // prepareProcess sets up this process for running a node: it starts a supervisor. It may execute

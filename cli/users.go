@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/operator/restore"
+	"github.com/baton-cluster/baton/backup/restore"
 )
 
 // closesAtOnce bounds the requests in flight of "session close --identity".

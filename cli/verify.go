@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/lab/checker"
 )
 
 // ledgerReaders is how many sessions of a ledger are read at once.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/cluster/raftlog"
+	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/cluster/find"
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/cluster/internal/discovery"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -46,7 +46,7 @@ func (s *search) lastError() error {
 // its present address, or ctx ends. A restarted node that is listed already goes on querying until it knows a leader.
 // While it was down, it may have been removed, or the other nodes may have been recovered into a new cluster.
 func (c *Cluster) findCluster(ctx context.Context) {
-	next, warned := c.cfg.Clock.Now()+find.WarnAfter, ""
+	next, warned := c.cfg.Clock.Now()+discovery.WarnAfter, ""
 	for ctx.Err() == nil {
 		if c.inConfiguration() {
 			if err := c.record.SetMember(); err != nil {
@@ -62,7 +62,7 @@ func (c *Cluster) findCluster(ctx context.Context) {
 		switch {
 		case err == nil:
 		case now >= next && err.Error() != warned, changed && !wire.CodeOf(err).Retryable():
-			next, warned = now+find.WarnEvery, err.Error() // repeat the warning: the operator may have to act
+			next, warned = now+discovery.WarnEvery, err.Error() // repeat the warning: the operator may have to act
 			c.cfg.Log.Warn("no cluster yet", "why", err)
 		case changed:
 			c.cfg.Log.Info("no cluster yet", "why", err)
@@ -213,7 +213,7 @@ func (c *Cluster) leaderlessError(found survey) error {
 			wire.Code_UNAVAILABLE,
 			"the files of %s are damaged or gone; %s",
 			strings.Join(lost, " and "),
-			find.DescribeWait(found.silent),
+			discovery.DescribeWait(found.silent),
 		)
 	}
 	if silent := found.silent; len(silent) > 0 {
@@ -275,7 +275,7 @@ func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wi
 			if isUnusedFamily(i, addrs, names, got) {
 				continue
 			}
-			silent = append(silent, fmt.Sprintf("%s (%s)", addrs[i], find.ShortCause(errs[i])))
+			silent = append(silent, fmt.Sprintf("%s (%s)", addrs[i], discovery.ShortCause(errs[i])))
 			if isPermanentRefusal(errs[i]) {
 				refused = fmt.Errorf("%s cannot be joined: %w", addrs[i], errs[i])
 			}
@@ -300,7 +300,7 @@ func isPermanentRefusal(err error) bool {
 }
 
 func (c *Cluster) queryPeer(ctx context.Context, addr string) (*wire.FindResp, error) {
-	resp, err := find.Method.Call(ctx, c.cfg.Peers, addr, &wire.FindReq{
+	resp, err := discovery.Method.Call(ctx, c.cfg.Peers, addr, &wire.FindReq{
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Expect: uint32(c.cfg.Expect), Empty: c.knowsNoCluster(), Cell: c.cell.name,
 	})
 	if err != nil {

@@ -3,8 +3,8 @@ package cluster
 import (
 	"context"
 
+	"github.com/baton-cluster/baton/cluster/contact"
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/raft/contact"
 )
 
 // Types of package group that appear in the methods and the Config of Cluster.

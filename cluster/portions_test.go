@@ -3,7 +3,7 @@ package cluster
 import (
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/raft/transport"
+	"github.com/baton-cluster/baton/cluster/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

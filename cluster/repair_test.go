@@ -12,13 +12,13 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/offline"
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/cluster/repair"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/database"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -7,12 +7,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
-	"github.com/baton-cluster/baton/cluster/diskspace"
-	"github.com/baton-cluster/baton/cluster/find"
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/raft/transport"
+	"github.com/baton-cluster/baton/cluster/internal/discovery"
+	"github.com/baton-cluster/baton/cluster/internal/diskspace"
+	"github.com/baton-cluster/baton/cluster/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -27,7 +27,7 @@ const serversMax = 64
 
 // registerPeerCalls registers the handlers of this package's peer calls.
 func (c *Cluster) registerPeerCalls(s *peer.Services) {
-	find.Method.Register(s, c.serveFind)
+	discovery.Method.Register(s, c.serveFind)
 	methodAddCell.Register(s, c.cell.serveAddCell)
 	methodBootstrapVote.Register(s, c.serveBootstrapVote)
 	methodRenew.Register(s, c.serveRenew)

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/cluster/diskspace"
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/cluster/internal/diskspace"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // spareBytesTimeout limits how long Cluster.SpareBytes waits for the voters. It must be shorter than the timeout of the

@@ -5,8 +5,8 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // methodVotes asks the leader how many voters the cluster lacks, and how many of those vacancies it is about to fill.

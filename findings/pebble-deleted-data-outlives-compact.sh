@@ -9,7 +9,7 @@
 #   after Compact: key in [MANIFEST], value in [blob]
 #   after a restart: key in [MANIFEST], value in [blob]
 #
-# Baton's erasure rewrites the tables that refer to such files, and replaces the MANIFEST (internal/database/compaction.go).
+# Baton's erasure rewrites the tables that refer to such files, and replaces the MANIFEST (fsm/database/compaction.go).
 set -euo pipefail
 script=$(realpath "$0")
 dir=$(mktemp -d)

@@ -8,7 +8,7 @@
 #   reopened: files 20 MB, DiskSpaceUsage 0 MB
 #   deleted and compacted: files 0 MB, DiskSpaceUsage 18446744073689 MB
 #
-# Baton adds up the sizes of the files itself (internal/database/stats.go).
+# Baton adds up the sizes of the files itself (fsm/database/stats.go).
 set -euo pipefail
 script=$(realpath "$0")
 dir=$(mktemp -d)

@@ -8,7 +8,7 @@
 # Seen, on a file system that refuses three files of rewrites and then works:
 #   failed rewrites 3, background errors 0
 #
-# Baton treats both alike (internal/database/config.go).
+# Baton treats both alike (fsm/database/config.go).
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

@@ -8,7 +8,7 @@
 #   in a table: Get error true
 #   separated: Get error false, 0 bytes, Close error true
 #
-# Baton checks the result of Close (internal/database/db.go).
+# Baton checks the result of Close (fsm/database/db.go).
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

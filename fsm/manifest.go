@@ -9,7 +9,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/fsm/database"
 )
 
 // snapshotStore joins a store of manifests with the checkpoints that they name. Only the newest snapshot keeps its

@@ -1,6 +1,6 @@
 package handlers
 
-import "github.com/baton-cluster/baton/internal/worker/handler"
+import "github.com/baton-cluster/baton/worker/handler"
 
 // The hooks in this file are handlers: each has a transaction, passes through the middleware, and takes
 // effect once. After an error or a panic nothing is written, and the node logs and counts the failure.

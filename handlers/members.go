@@ -2,7 +2,7 @@ package handlers
 
 import (
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // Caller is the member that has made a call or a query.

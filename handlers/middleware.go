@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // Request is one run of a handler, as middleware sees it.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // Mux maps methods to handlers, and holds the application's hooks. Register

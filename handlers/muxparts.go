@@ -3,7 +3,7 @@ package handlers
 import (
 	"log/slog"
 
-	"github.com/baton-cluster/baton/internal/worker/muxparts"
+	"github.com/baton-cluster/baton/worker/muxparts"
 )
 
 func init() {

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
-	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // Output returns what the task has emitted so far: a page of the values of its pushes, beginning after the first after of

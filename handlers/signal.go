@@ -8,8 +8,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
-	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/internal/worker/room"
+	"github.com/baton-cluster/baton/worker/handler"
+	"github.com/baton-cluster/baton/worker/room"
 )
 
 // SignalHandler handles a member's signal. Signals skip the log, so it has no transaction, may miss signals, and does not

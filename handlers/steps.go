@@ -14,7 +14,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/codec"
-	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // Step runs one step of a workflow, and returns its result once that is committed. When the task runs again, after a

@@ -10,8 +10,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/codec"
 	"github.com/baton-cluster/baton/internal/wire/topic"
-	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/internal/worker/task"
+	"github.com/baton-cluster/baton/worker/handler"
+	"github.com/baton-cluster/baton/worker/task"
 )
 
 // TypedTask is slow work that runs beside a session, such as a request to another service; see [Task].

@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire/codec"
-	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/worker/handler"
 )
 
 // Handle is [Mux.Handle] for a typed method. A request that does not decode fails with

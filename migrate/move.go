@@ -194,7 +194,7 @@ type stateEntry struct {
 //     the pause. Clients do not wait for that, but without it the record would stay open and never be deleted.
 //
 // Steps 4 to 6 are one request from the director to the source, and go on if the director is lost. Move therefore
-// learns of the states of steps 5 and 6 only afterwards. The workers' parts are in internal/worker/move,
+// learns of the states of steps 5 and 6 only afterwards. The workers' parts are in worker/internal/move,
 // and the rules of the commits in store/migration.go.
 //
 // After a failure or a timeout between BeginMigration and the pivot, the director or the source proposes

@@ -10,7 +10,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/baton-cluster/baton/internal/net/connlimit"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
 // Handshake admission. A handshake costs about a millisecond of processor time,

@@ -3,7 +3,7 @@ package rpcnet
 import (
 	"net"
 
-	"github.com/baton-cluster/baton/internal/net/connlimit"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
 // This file supports gateways: packages that carry this package's streams over

@@ -13,8 +13,8 @@ import (
 	"github.com/quic-go/quic-go"
 	"go.uber.org/goleak"
 
-	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/pki"
+	"github.com/baton-cluster/baton/internal/pki/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/baton-cluster/baton/internal/net/connlimit"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
 // unauthenticatedStreamsMax is how many streams of a connection are served at once until its first login.

@@ -8,7 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/connlimit"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
 // What connections and streams count in ServerConfig.Budget, beside their buffers. The figures are estimates that include

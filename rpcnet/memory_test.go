@@ -15,8 +15,8 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/quic-go/quic-go"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
 // Relay forwards the stream st, which began with first, to another node until

@@ -10,7 +10,7 @@ import (
 	"github.com/quic-go/quic-go/qlog"
 	"github.com/quic-go/quic-go/qlogwriter"
 
-	"github.com/baton-cluster/baton/internal/net/connlimit"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
 // quic-go 0.66 keeps each STREAM frame in an entry of its own until it is read. A frame of pooledFrameBytes or more takes

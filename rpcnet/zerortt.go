@@ -9,8 +9,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
 // 0-RTT (RFC 9001, 4.6; RFC 8446, 8). A client with a session ticket of any

@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/ctxerr"
-	"github.com/baton-cluster/baton/internal/node/access"
+	"github.com/baton-cluster/baton/server/internal/access"
 )
 
 // Access lists the clients of the whole cluster, disconnects them and revokes

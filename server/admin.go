@@ -7,13 +7,13 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/node/access"
-	"github.com/baton-cluster/baton/internal/node/rules"
-	"github.com/baton-cluster/baton/internal/observe/history"
-	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/rpcnet/peer"
+	"github.com/baton-cluster/baton/server/accessrules"
+	"github.com/baton-cluster/baton/server/internal/access"
+	"github.com/baton-cluster/baton/server/internal/history"
+	"github.com/baton-cluster/baton/server/internal/operator"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -126,7 +126,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 		n.cluster.FSM().View(func(st *state.Reader) { l.DifferingSettings = n.cfg.differingSettings(st) })
 		l.Stopping = n.departure.UnderWay()
 		l.KeysProblem = n.rules.KeysProblem()
-		l.IgnoresAuth = n.cfg.Authorize != nil && rules.NamesKeys(n.cluster.FSM().AccessRules().Find(wire.RuleAuth).GetValue())
+		l.IgnoresAuth = n.cfg.Authorize != nil && accessrules.NamesKeys(n.cluster.FSM().AccessRules().Find(wire.RuleAuth).GetValue())
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{
 			Open:        n.server.ConnCount(),

@@ -8,9 +8,9 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/worker/admission"
 )
 
 func TestAlarmsCountAgainstTheRateOfTheirUser(t *testing.T) {

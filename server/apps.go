@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/baton-cluster/baton/internal/node/roster"
-	"github.com/baton-cluster/baton/internal/worker/app"
-	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/internal/worker/room"
-	"github.com/baton-cluster/baton/internal/worker/task"
+	"github.com/baton-cluster/baton/cluster/roster"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/app"
+	"github.com/baton-cluster/baton/worker/handler"
+	"github.com/baton-cluster/baton/worker/room"
+	"github.com/baton-cluster/baton/worker/task"
 )
 
 // openApps constructs the pool of apps, if the node has a web port. It returns the worker's

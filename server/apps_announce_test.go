@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/worker/app"
 )
 
 func TestNodesAnnounceTheirProxy(t *testing.T) {

@@ -16,10 +16,10 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
+	"github.com/baton-cluster/baton/worker/app"
 )
 
 // scriptedApp is an app whose test writes each message. It is connected to all nodes.

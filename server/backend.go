@@ -6,7 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/backend"
+	"github.com/baton-cluster/baton/worker/backend"
 )
 
 // SessionOptions describes a session that [Node.OpenSession] opens. The zero value is valid.

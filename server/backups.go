@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/archive"
+	"github.com/baton-cluster/baton/backup/archiver"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/leader/archiver"
-	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/server/resources"
 	"github.com/baton-cluster/baton/store/state"
 )
 
@@ -23,7 +23,7 @@ import (
 // from the policy. Config.BackupKeys encrypts the backup, and `baton snapshot restore` restores it.
 // A failed upload is retried, and reported in the log, the metrics and admin.Status.
 type Backups struct {
-	// To is required: a [backup.Folder] that all nodes share, or a bucket of the package server/backup/s3.
+	// To is required: a [backup.Folder] that all nodes share, or a bucket of the package backup/s3.
 	To backup.Target
 	// Interval is the time between two uploads of the log, from a second to a minute. 0: ten seconds.
 	Interval time.Duration

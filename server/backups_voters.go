@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-cluster/baton/backup/archiver"
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/leader/archiver"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // callProbeBackup asks a node whether it can write to the target of the backups.

@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/connlimit"
-	"github.com/baton-cluster/baton/internal/node/access"
-	"github.com/baton-cluster/baton/internal/node/admission"
-	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
+	"github.com/baton-cluster/baton/server/internal/access"
+	"github.com/baton-cluster/baton/server/resources"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/admission"
+	"github.com/baton-cluster/baton/worker/ingress"
 )
 
 // UserRateDefault is the default of Config.UserRate, in bytes a second.

@@ -3,9 +3,9 @@ package server
 import (
 	"context"
 
-	"github.com/baton-cluster/baton/internal/leader/cells"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/node/roster"
+	"github.com/baton-cluster/baton/cells"
+	"github.com/baton-cluster/baton/cluster/roster"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // openCellClient connects the node to the other cells of its cluster, if there are any.

@@ -25,19 +25,19 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/lease"
+	"github.com/baton-cluster/baton/cluster/raftlog"
+	"github.com/baton-cluster/baton/director"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/steady"
-	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
-	"github.com/baton-cluster/baton/internal/node/rules"
-	"github.com/baton-cluster/baton/internal/observe/monitor"
-	"github.com/baton-cluster/baton/internal/operator"
-	"github.com/baton-cluster/baton/internal/raft/lease"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/server/accessrules"
+	"github.com/baton-cluster/baton/server/internal/monitor"
+	"github.com/baton-cluster/baton/server/internal/operator"
 )
 
 // Config configures a Node. A node of a cluster needs Name, Data, PKI, UserAddr,
@@ -186,7 +186,7 @@ type Config struct {
 	// keys or was set by an operator. They come from backup.ParsePublicKeys; at most 8.
 	BackupKeys backup.PublicKeys
 	// OpenBucket returns the target for a backup policy that names neither a directory nor Backups.To. It sends no request.
-	// Use s3.Open of the package server/backup/s3. nil: this node cannot write to such a target.
+	// Use s3.Open of the package backup/s3. nil: this node cannot write to such a target.
 	OpenBucket func(location, endpoint string) (backup.Target, error)
 	// Mux holds the application's handlers. The default is KV().
 	Mux *handlers.Mux
@@ -272,7 +272,7 @@ func (c Config) check() (Config, error) {
 		faults = append(faults, wire.AsError(err).Message)
 	}
 	var err error
-	if c.Access, err = rules.Check(c.Access); err != nil {
+	if c.Access, err = accessrules.Check(c.Access); err != nil {
 		faults = append(faults, wire.AsError(err).Message)
 	}
 	for _, a := range c.Join {

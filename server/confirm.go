@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/leader/director"
-	"github.com/baton-cluster/baton/internal/operator"
+	"github.com/baton-cluster/baton/director"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/internal/operator"
 )
 
 const (

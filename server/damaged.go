@@ -7,9 +7,9 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/repair"
-	"github.com/baton-cluster/baton/internal/node/recovery"
-	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/pki"
+	"github.com/baton-cluster/baton/server/internal/monitor"
+	"github.com/baton-cluster/baton/server/recovery"
 )
 
 // repairDamagedNode runs a node whose files are damaged until it has replaced them. cfg has its defaults.

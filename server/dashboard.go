@@ -5,11 +5,11 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/node/admission"
-	"github.com/baton-cluster/baton/internal/observe/dashboard"
-	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/dashboard"
+	"github.com/baton-cluster/baton/server/internal/operator"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/admission"
 )
 
 // dashboardTimeout bounds the work for one request of the dashboard.

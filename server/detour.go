@@ -3,9 +3,9 @@ package server
 import (
 	"context"
 
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // callSessionByDetour is callSession through a third node. A node that cannot connect to a session's owner sends its

@@ -6,8 +6,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/ctxerr"
-	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/pki"
+	"github.com/baton-cluster/baton/server/recovery"
 )
 
 // EnrolConfig configures [Enrol], which obtains a certificate for a new node.

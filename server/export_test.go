@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/server/internal/monitor"
 )
 
 // Standbys counts the clients that stand by at this node.

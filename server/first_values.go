@@ -11,11 +11,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/node/keyring"
-	"github.com/baton-cluster/baton/internal/node/rules"
-	"github.com/baton-cluster/baton/internal/operator"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/accessrules"
+	"github.com/baton-cluster/baton/server/internal/keyring"
+	"github.com/baton-cluster/baton/server/internal/operator"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -113,7 +113,7 @@ func (c *Config) differingSettings(st *state.Reader) (names []string) {
 	note("identity-bytes", q.IdentityBytes != nil && *q.IdentityBytes != row.GetIdentityQuota().GetBytes())
 	note("address-bytes", q.AddressBytes != nil && *q.AddressBytes != row.GetAddressQuota().GetBytes())
 	for name, value := range c.Access {
-		note(name, value != cmp.Or(row.GetAccess().Find(name).GetValue(), rules.Default(name)))
+		note(name, value != cmp.Or(row.GetAccess().Find(name).GetValue(), accessrules.Default(name)))
 	}
 	tuning := operator.TuningRow(c.ownTuning()).With(row.GetTuning()).ProtoReflect()
 	for field, value := range operator.TuningRow(c.Tuning).ProtoReflect().Range {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/internal/monitor"
 )
 
 // Faults returns the reasons why this node cannot do its work at present, none if it is

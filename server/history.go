@@ -5,7 +5,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/measure/meter"
-	"github.com/baton-cluster/baton/internal/observe/history"
+	"github.com/baton-cluster/baton/server/internal/history"
 	"github.com/baton-cluster/baton/store/state"
 )
 

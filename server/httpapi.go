@@ -5,10 +5,10 @@ import (
 	"net/http"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/gateway/httpapi"
-	"github.com/baton-cluster/baton/internal/node/access"
-	"github.com/baton-cluster/baton/internal/worker/ingress"
+	"github.com/baton-cluster/baton/gateway/httpapi"
+	"github.com/baton-cluster/baton/server/internal/access"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/ingress"
 )
 
 // openGateways connects the HTTP API to other cells.

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/lease"
+	"github.com/baton-cluster/baton/cluster/roster"
+	"github.com/baton-cluster/baton/director"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/leader/director"
-	"github.com/baton-cluster/baton/internal/net/probe"
-	"github.com/baton-cluster/baton/internal/node/incarnation"
-	"github.com/baton-cluster/baton/internal/node/roster"
-	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/probe"
+	"github.com/baton-cluster/baton/server/incarnation"
 )
 
 // readLease returns how long the worker may still serve reads under its lease.

@@ -3,8 +3,8 @@ package server
 import (
 	"context"
 
-	"github.com/baton-cluster/baton/internal/node/links"
-	"github.com/baton-cluster/baton/internal/operator"
+	"github.com/baton-cluster/baton/server/internal/operator"
+	"github.com/baton-cluster/baton/server/internal/reachability"
 )
 
 // keepLinks begins to keep this node connected to the other nodes of its cell.
@@ -13,9 +13,9 @@ func (n *Node) keepLinks(context.Context) error {
 	return nil
 }
 
-func (n *Node) newLinkKeeper() *links.Keeper {
-	return links.NewKeeper(
-		links.Config{Self: n.id, Servers: n.cluster.Servers, Connect: n.connectTo, Clock: n.cfg.Clock, Log: n.cfg.Log},
+func (n *Node) newLinkKeeper() *reachability.Keeper {
+	return reachability.NewKeeper(
+		reachability.Config{Self: n.id, Servers: n.cluster.Servers, Connect: n.connectTo, Clock: n.cfg.Clock, Log: n.cfg.Log},
 	)
 }
 

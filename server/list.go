@@ -6,12 +6,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/baton-cluster/baton/cells"
 	"github.com/baton-cluster/baton/internal/ctxerr"
-	"github.com/baton-cluster/baton/internal/leader/cells"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/node/listing"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/listing"
 )
 
 // ListOptions selects a page of sessions; see [Node.ListSessions]. The zero value selects the first page of all sessions.

@@ -9,11 +9,11 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/node/recovery"
+	"github.com/baton-cluster/baton/backup"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/server/recovery"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -3,9 +3,9 @@ package server
 import (
 	"context"
 
-	"github.com/baton-cluster/baton/internal/leader/cells"
-	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/cells"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // callLogin passes a login to a node of the session's cell.

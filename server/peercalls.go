@@ -4,18 +4,18 @@ import (
 	"context"
 	"time"
 
+	"github.com/baton-cluster/baton/cells"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/director"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/leader/cells"
-	"github.com/baton-cluster/baton/internal/leader/director"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/net/tunnel"
-	"github.com/baton-cluster/baton/internal/node/links"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/ingress"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/rpcnet/peer"
+	"github.com/baton-cluster/baton/rpcnet/tunnel"
+	"github.com/baton-cluster/baton/server/internal/reachability"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/ingress"
 )
 
 // The calls between nodes that reach the worker or the director.
@@ -70,7 +70,7 @@ type workerCalls struct {
 	cluster  *cluster.Cluster
 	peers    *peer.Peers
 	tunnels  *tunnel.Tunnels
-	links    *links.Keeper
+	links    *reachability.Keeper
 	identity *pki.Identity
 	// The director and the user port are constructed after the worker, and before its first call.
 	director func() *director.Director

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker"
 )
 
 const (

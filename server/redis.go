@@ -7,12 +7,12 @@ import (
 	"net"
 	"strings"
 
+	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/gateway/redis"
-	"github.com/baton-cluster/baton/internal/net/httphost"
-	"github.com/baton-cluster/baton/internal/node/access"
-	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/httphost"
+	"github.com/baton-cluster/baton/server/internal/access"
+	"github.com/baton-cluster/baton/server/internal/monitor"
 )
 
 // Redis configures the port for clients of the Redis protocol.

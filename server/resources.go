@@ -5,9 +5,9 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
-	"github.com/baton-cluster/baton/internal/node/resources"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/resources"
 	"github.com/baton-cluster/baton/store/state"
 )
 

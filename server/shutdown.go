@@ -11,8 +11,8 @@ import (
 	"github.com/baton-cluster/baton/internal/ctxerr"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/internal/worker/task"
+	"github.com/baton-cluster/baton/worker"
+	"github.com/baton-cluster/baton/worker/task"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/leader/director"
+	"github.com/baton-cluster/baton/director"
 )
 
 // openSpreader constructs the spreader. It runs while this node leads.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/raft/contact"
+	"github.com/baton-cluster/baton/cluster/contact"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -1,6 +1,6 @@
 package server
 
-import "github.com/baton-cluster/baton/internal/node/supervise"
+import "github.com/baton-cluster/baton/server/supervise"
 
 // Supervise starts a small supervisor process beside this process. When this
 // process ends, for any reason, the supervisor notifies the other nodes, which

@@ -3,8 +3,8 @@ package server
 import (
 	"context"
 
-	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/internal/trust"
 )
 
 // openTrust constructs the registry of the credentials of operators and machines.

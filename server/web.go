@@ -11,13 +11,13 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/baton-cluster/baton/gateway/httpapi"
+	"github.com/baton-cluster/baton/gateway/web"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/gateway/httpapi"
-	"github.com/baton-cluster/baton/internal/gateway/web"
-	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/server/internal/access"
+	"github.com/baton-cluster/baton/worker/app"
 )
 
 // Web configures the web port, which serves pages, the HTTP API and apps on the TCP port with the number of the

@@ -11,7 +11,7 @@ import (
 
 // The archive is the continuous backup. It consists of bases, which are full copies of the state, and segments, which
 // hold ranges of log entries. The leader commits a NoteArchive for each file that it has uploaded. So every node knows
-// which entries its log must keep, and the next leader knows where to go on. See internal/archive/DESIGN.md.
+// which entries its log must keep, and the next leader knows where to go on. See backup/archive/DESIGN.md.
 
 func init() {
 	declare((*wire.Command).GetNoteArchive, applyNoteArchive, properties{4, afterInit, anyCell, runsInRecovery, followersLag})

@@ -17,7 +17,7 @@ func init() {
 	declare((*wire.Command).GetCopyRoster, applyCopyRoster, properties{4, afterInit, anyCell, runsInRecovery, followersAwait})
 }
 
-// See internal/leader/cells/DESIGN.md for the protocol between cells, and for the invariants C1 to C12.
+// See cells/DESIGN.md for the protocol between cells, and for the invariants C1 to C12.
 
 // beginAsCell initializes the state of a new cell that joins an existing cluster, with the id, name and epoch counter
 // that the cluster's first cell has given it. The new cell is responsible for no session ids yet.

@@ -18,7 +18,7 @@ func init() {
 }
 
 // This file has the commands with which a cell that was restored to an older state rejoins the other cells (C10). See
-// "Recovery" in internal/leader/cells/DESIGN.md.
+// "Recovery" in cells/DESIGN.md.
 
 // purgeMax is the most sessions that one PurgeSessions command examines, so that applying it takes bounded time (S6). A
 // recovery also visits the sessions in batches of this size.

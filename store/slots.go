@@ -79,7 +79,7 @@ func holdsOpen(tx *state.Tx, session string) bool {
 
 // applyExpectSlots is the first command of a handoff, which transfers a range of slots (hash buckets of session ids)
 // with their sessions from one cell to another. In the target cell, it records the handoff and reserves disk budget for
-// the sessions. See "Handoff" in internal/leader/cells/DESIGN.md.
+// the sessions. See "Handoff" in cells/DESIGN.md.
 func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
 	cells := tx.Cells()
 	switch h, own := c.GetHandoff(), cells.Own(); {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/lab/cliext"
-	"github.com/baton-cluster/baton/internal/lab/demo"
+	"github.com/baton-cluster/baton/cli/internal/extension"
+	"github.com/baton-cluster/baton/lab/demo"
 )
 
 var (
@@ -33,7 +33,7 @@ They call as fast as responses arrive, or at the rate of --target. The operation
 
 Moves, drains and failovers are measured by "go run ./test/bench/scenario" in Baton's repository.`
 
-func newBenchCmd(con cliext.Console) *cobra.Command {
+func newBenchCmd(con extension.Console) *cobra.Command {
 	var b demo.BenchOptions
 	cmd := &cobra.Command{
 		Use:     "bench",
@@ -115,7 +115,7 @@ func checkBenchOptions(b demo.BenchOptions) error {
 	return errors.Join(errs...)
 }
 
-func printBench(con cliext.Console, w io.Writer, b demo.BenchResult) {
+func printBench(con extension.Console, w io.Writer, b demo.BenchResult) {
 	fmt.Fprintf(
 		w,
 		"%s: %d operations in %s, %.0f/s, %d errors, %d clients over %d connections, %d-byte values\n",
@@ -152,7 +152,7 @@ func printBench(con cliext.Console, w io.Writer, b demo.BenchResult) {
 	}
 }
 
-func printMinutes(con cliext.Console, w io.Writer, p99 []int64) {
+func printMinutes(con extension.Console, w io.Writer, p99 []int64) {
 	if len(p99) == 0 {
 		return
 	}

@@ -9,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/lab/cliext"
-	"github.com/baton-cluster/baton/internal/lab/demo"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/cli/internal/extension"
+	"github.com/baton-cluster/baton/lab/demo"
+	"github.com/baton-cluster/baton/lab/localcluster"
 )
 
-func newDemoCmd(con cliext.Console) *cobra.Command {
+func newDemoCmd(con extension.Console) *cobra.Command {
 	var d demo.Options
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -61,7 +61,7 @@ func newDemoCmd(con cliext.Console) *cobra.Command {
 	return cmd
 }
 
-func checkDemoOptions(con cliext.Console, d demo.Options) error {
+func checkDemoOptions(con extension.Console, d demo.Options) error {
 	var errs []error
 	if d.Sessions < localcluster.Size || d.Sessions > 10_000 {
 		errs = append(errs, fmt.Errorf("--sessions must be %d to 10000", localcluster.Size))
@@ -81,7 +81,7 @@ func checkDemoOptions(con cliext.Console, d demo.Options) error {
 }
 
 // runDemo runs the demo and prints its result.
-func runDemo(ctx context.Context, con cliext.Console, o demo.Options) error {
+func runDemo(ctx context.Context, con extension.Console, o demo.Options) error {
 	o.Progress, o.ProgressBar = con.Progress()
 	out, err := demo.Run(ctx, o)
 	if err != nil {
@@ -94,7 +94,7 @@ func runDemo(ctx context.Context, con cliext.Console, o demo.Options) error {
 	return nil
 }
 
-func printDemo(con cliext.Console, w io.Writer, out demo.Result) {
+func printDemo(con extension.Console, w io.Writer, out demo.Result) {
 	word := con.Colorize(w, true, "OK")
 	if !out.OK {
 		word = con.Colorize(w, false, "NOT OK")

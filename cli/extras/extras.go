@@ -7,14 +7,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/lab/cliext"
-	"github.com/baton-cluster/baton/internal/lab/demo"
+	"github.com/baton-cluster/baton/cli/internal/extension"
+	"github.com/baton-cluster/baton/lab/demo"
 )
 
 // Register adds the commands to this program. Call it before cli.Main.
 func Register() {
-	cliext.DemoMux = demo.NewMux
-	cliext.Commands = func(con cliext.Console) map[string][]*cobra.Command {
+	extension.DemoMux = demo.NewMux
+	extension.Commands = func(con extension.Console) map[string][]*cobra.Command {
 		return map[string][]*cobra.Command{
 			"Run":     {newProjectCmd(con), newDemoCmd(con), newTestEngineCmd(con)},
 			"Measure": {newBenchCmd(con)},
@@ -23,7 +23,7 @@ func Register() {
 }
 
 // markIfLocal gives a demo.LocalError the exit code of a failure on this machine.
-func markIfLocal(con cliext.Console, err error) error {
+func markIfLocal(con extension.Console, err error) error {
 	if _, local := errors.AsType[demo.LocalError](err); local {
 		return con.LocalError(err)
 	}

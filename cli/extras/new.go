@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/lab/cliext"
-	"github.com/baton-cluster/baton/internal/lab/scaffold"
+	"github.com/baton-cluster/baton/cli/internal/extension"
+	"github.com/baton-cluster/baton/lab/scaffold"
 )
 
 type projectJSON struct {
@@ -20,7 +20,7 @@ type projectJSON struct {
 	Tutorial string `json:"tutorial"`
 }
 
-func newProjectCmd(con cliext.Console) *cobra.Command {
+func newProjectCmd(con extension.Console) *cobra.Command {
 	var language, cloneFlag string
 	cmd := &cobra.Command{
 		Use:   "new DIR",

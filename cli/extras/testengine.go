@@ -6,11 +6,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/internal/lab/cliext"
-	"github.com/baton-cluster/baton/internal/lab/testengine"
+	"github.com/baton-cluster/baton/batontest/testengine"
+	"github.com/baton-cluster/baton/cli/internal/extension"
 )
 
-func newTestEngineCmd(con cliext.Console) *cobra.Command {
+func newTestEngineCmd(con extension.Console) *cobra.Command {
 	return &cobra.Command{
 		Use:     "test-engine",
 		Short:   "Run clusters in memory for the test kits of TypeScript and Python, which start this command",

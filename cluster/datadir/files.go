@@ -12,7 +12,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/cluster/raftlog"
 )
 
 // stateFileBytesMax is the size above which this package refuses to read one of its JSON files, such as NodeFile. These

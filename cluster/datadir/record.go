@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -9,12 +9,12 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/internal/transport"
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/net/probe"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
-	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
+	"github.com/baton-cluster/baton/rpcnet/probe"
 )
 
 // Config configures a Group. All fields are required unless a default is given.

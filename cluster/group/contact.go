@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/raft/contact"
+	"github.com/baton-cluster/baton/cluster/contact"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // methodPing carries the pings with which servers check that they can reach each other in both directions (package

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/baton-cluster/baton/internal/raft/transport"
+	"github.com/baton-cluster/baton/cluster/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

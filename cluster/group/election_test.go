@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/internal/raft/transport"
+	"github.com/baton-cluster/baton/cluster/internal/transport"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

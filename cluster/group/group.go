@@ -11,10 +11,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/contact"
+	"github.com/baton-cluster/baton/cluster/internal/transport"
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/internal/env/gopool"
-	"github.com/baton-cluster/baton/internal/raft/contact"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
-	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

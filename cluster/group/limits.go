@@ -3,7 +3,7 @@ package group
 import (
 	"time"
 
-	"github.com/baton-cluster/baton/internal/raft/transport"
+	"github.com/baton-cluster/baton/cluster/internal/transport"
 )
 
 const (

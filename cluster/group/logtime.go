@@ -6,8 +6,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/lease"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/raft/lease"
 )
 
 // logTimeAhead is how far a node's estimate of log time may advance beyond the newest log time that it has received

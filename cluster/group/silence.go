@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/net/probe"
+	"github.com/baton-cluster/baton/rpcnet/peer"
+	"github.com/baton-cluster/baton/rpcnet/probe"
 )
 
 // Raft's timeouts must outlast a stall of the leader's process, so they are slow to notice a lost machine. A voter that

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // A voter that stops keeps its vote, because it usually returns. But when a cluster is scaled down, several voters may

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/internal/raft/transport"
+	"github.com/baton-cluster/baton/cluster/internal/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -80,7 +80,7 @@ func (g *Group) chooseSuccessor(ctx context.Context, r *Term, check func(serverS
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)() // Close waits for the requests
 	// Until the local sync, Raft does not see that other servers have the newest
-	// entries (internal/raft/raftlog/deferredsync.go).
+	// entries (cluster/raftlog/deferredsync.go).
 	if err := g.log.WaitForSync(ctx.Done()); err != nil {
 		return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership transfer failed: %v", err)
 	}

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
-	"github.com/baton-cluster/baton/internal/database"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/cluster/raftlog"
+	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -12,14 +12,14 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
-	"github.com/baton-cluster/baton/cluster/find"
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/cluster/internal/discovery"
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // damagedPeersMax bounds the addresses that a damaged node queries.
@@ -142,7 +142,7 @@ func (d *Damaged) Describe() string {
 // RegisterPeerCalls makes the node respond to the discovery requests of other nodes, with a response that marks it as
 // damaged. The node also notes each caller's address, to look for the leader there.
 func (d *Damaged) RegisterPeerCalls(services *peer.Services) {
-	find.Method.Register(services, func(_ context.Context, req *wire.FindReq) (*wire.FindResp, error) {
+	discovery.Method.Register(services, func(_ context.Context, req *wire.FindReq) (*wire.FindResp, error) {
 		d.addAddrs(req.GetAddr())
 		return &wire.FindResp{Node: d.ID, Name: d.cfg.Name, Addr: d.cfg.Advertise, Cell: d.cell(), Damaged: true}, nil
 	})
@@ -180,7 +180,7 @@ func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) (keptLog b
 	} else {
 		d.cfg.Log.Error("this node's files are damaged: it waits for a leader, and then joins as a new server", "err", d.cfg.Cause)
 	}
-	for remind := d.cfg.Clock.Now() + find.WarnAfter; ; {
+	for remind := d.cfg.Clock.Now() + discovery.WarnAfter; ; {
 		leader := d.findLeader(ctx, peers)
 		if d.keepsLog && d.replaceDatabase(ctx, peers, leader != nil) {
 			return true, nil
@@ -189,7 +189,7 @@ func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) (keptLog b
 			return false, d.setAside(leader)
 		}
 		if now := d.cfg.Clock.Now(); now >= remind && ctx.Err() == nil {
-			remind = now + find.WarnEvery
+			remind = now + discovery.WarnEvery
 			d.cfg.Log.Warn("no cluster yet", "why", d.Describe())
 		}
 		if env.Sleep(ctx, d.cfg.Clock, d.cfg.Timings.Find) != nil {
@@ -249,10 +249,10 @@ func (d *Damaged) findLeader(ctx context.Context, peers *peer.Peers) *wire.FindR
 		wg.Go(func() {
 			for _, addr := range env.ResolveAll(ctx, d.cfg.Network, name) {
 				req := &wire.FindReq{Node: d.formerID, Name: d.cfg.Name, Cell: d.cell()}
-				resp, err := find.Method.Call(ctx, peers, addr, req)
+				resp, err := discovery.Method.Call(ctx, peers, addr, req)
 				switch {
 				case err != nil:
-					problems[i] = fmt.Sprintf("%s (%s)", addr, find.ShortCause(err))
+					problems[i] = fmt.Sprintf("%s (%s)", addr, discovery.ShortCause(err))
 				case resp.GetDamaged() && resp.GetNode() != d.ID:
 					problems[i] = addr + " (damaged too)"
 				case d.isOwnLeader(resp):
@@ -271,7 +271,7 @@ func (d *Damaged) findLeader(ctx context.Context, peers *peer.Peers) *wire.FindR
 	wg.Wait()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.waiting = find.DescribeWait(slices.DeleteFunc(problems, func(p string) bool { return p == "" }))
+	d.waiting = discovery.DescribeWait(slices.DeleteFunc(problems, func(p string) bool { return p == "" }))
 	return cmp.Or(leaders...)
 }
 

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // methodHash asks another node for its state hash at a log index. It fails with RETRY if that node has not applied the

@@ -8,11 +8,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/raftlog"
 	"github.com/baton-cluster/baton/cluster/statedb"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/database"
-	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/fsm/database"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 )
 
 // ReplaceSnapshot repairs the data directory of a stopped node whose newest snapshot is damaged. It fetches a snapshot

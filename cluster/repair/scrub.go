@@ -10,9 +10,9 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/rpcnet/peer"
 	"github.com/baton-cluster/baton/store/table"
 )
 

@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/lab/demo"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/demo"
+	"github.com/baton-cluster/baton/lab/localcluster"
 )
 
 // timeout ends the example, whatever happens to the cluster.

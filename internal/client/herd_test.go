@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/rpcnet/connlimit"
 )
 
 // herd is a model of many clients' machines and of the one processor that their

@@ -81,7 +81,7 @@ const (
 // again, to be confirmed. The lease still holds if less time has passed since
 // this attempt was sent than the lease had left, on the clock that continues
 // while this computer sleeps. Different clock rates are allowed for in the
-// length of the lease (internal/raft/lease/DESIGN.md).
+// length of the lease (cluster/lease/DESIGN.md).
 func (m *sessionMachine) checkLease(now time.Duration, p *call, resp *wire.Response) bool {
 	left := time.Duration(resp.GetLeaseLeftUs()) * time.Microsecond
 	if left == 0 || !p.readOnly {

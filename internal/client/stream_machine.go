@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// streamState is the client's side of one stream, without any IO. internal/worker/streams/DESIGN.md has the protocol.
+// streamState is the client's side of one stream, without any IO. worker/internal/streams/DESIGN.md has the protocol.
 type streamState struct {
 	id string
 	// changed is closed at the next change for which a goroutine may wait. It is nil while none waits.

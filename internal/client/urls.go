@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/baton-cluster/baton/internal/net/channels"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/rpcnet/channels"
 )
 
 // checkAddrs returns an error unless each address is host:port or a URL, and either all or none are in plain text.

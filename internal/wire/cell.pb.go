@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: wire/cell.proto
 
-// The calls between cells; see internal/leader/cells/DESIGN.md.
+// The calls between cells; see cells/DESIGN.md.
 
 package wire
 

@@ -5966,7 +5966,7 @@ func (x *StreamRecord) GetParked() bool {
 	return false
 }
 
-// TaskLosses describes the attempts of a task whose app was lost; see internal/worker/app/losses.go.
+// TaskLosses describes the attempts of a task whose app was lost; see worker/app/losses.go.
 type TaskLosses struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Count         uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`

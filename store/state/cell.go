@@ -10,7 +10,7 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// See internal/leader/cells/DESIGN.md for the protocol between cells, and for the invariants C1 to C12.
+// See cells/DESIGN.md for the protocol between cells, and for the invariants C1 to C12.
 
 // cellTable holds a single row with this cell's own state, such as its slots and its handoffs. It is empty until the
 // cluster has had a second cell.

@@ -9,7 +9,7 @@ import (
 // A cell that was recovered or restored from a backup has lost commits that other cells have seen. It serves nothing
 // until it has done three things (C10): made all other cells refuse requests from its former log, agreed with them on
 // which slots it still has (it is then "reconciled"), and deleted the sessions of the other slots. See "Recovery" in
-// internal/leader/cells/DESIGN.md.
+// cells/DESIGN.md.
 
 const (
 	// EpochLeap is added to the epoch counter of a recovered cluster. It exceeds the number of epochs that the former

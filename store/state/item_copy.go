@@ -12,7 +12,7 @@ import (
 
 // A session is unavailable while it moves to another cell. So the items of its lists and maps are copied ahead, in
 // pieces, while the session still serves. This file is the source cell's side: it scans the items once, and marks those
-// that change meanwhile, to send them again. See "Large sessions" in internal/leader/cells/DESIGN.md.
+// that change meanwhile, to send them again. See "Large sessions" in cells/DESIGN.md.
 //
 // Within a copy, an item's key is the number of its table.Space followed by the key of its row.
 

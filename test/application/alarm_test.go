@@ -9,8 +9,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/worker"
 )
 
 // registerAlarms notes the alarms that handler accepts, and the failures.

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/worker"
 )
 
 // deploy fails the handlers of some kinds of request, as a build with a bug does.

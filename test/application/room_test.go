@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/batontest"
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/worker"
 )
 
 func listMembers(tx *handlers.Tx) string {

@@ -9,9 +9,9 @@ import (
 
 	"github.com/baton-cluster/baton/handlers"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/internal/worker/handler/handlertest"
-	"github.com/baton-cluster/baton/internal/worker/muxparts"
+	"github.com/baton-cluster/baton/worker/handler"
+	"github.com/baton-cluster/baton/worker/handler/handlertest"
+	"github.com/baton-cluster/baton/worker/muxparts"
 )
 
 // A Mux's handlers, hooks and middleware need no worker and no log.

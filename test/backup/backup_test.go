@@ -19,12 +19,12 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/leader/archiver"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/archive"
+	"github.com/baton-cluster/baton/backup/archiver"
+	"github.com/baton-cluster/baton/backup/s3"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/server/backup/s3"
+	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/node/recovery"
+	"github.com/baton-cluster/baton/lab/localcluster"
+	"github.com/baton-cluster/baton/server/recovery"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/rehearsal"
+	"github.com/baton-cluster/baton/cli/rehearsal"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

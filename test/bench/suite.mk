@@ -10,7 +10,7 @@ bench: build ## a simple bench on three nodes of its own
 
 .PHONY: bench-smoke
 bench-smoke: ## every stage of a write runs a few times and counts right; no figure is judged
-	$(GO) test -run '^$$' -bench Stage -benchtime 20x ./rpcnet ./internal/worker ./cluster/... ./fsm
+	$(GO) test -run '^$$' -bench Stage -benchtime 20x ./rpcnet ./worker ./cluster/... ./fsm
 	BATON_SCALE=2000 $(GO) test -run '^$$' -bench Scale -benchtime 256x ./fsm
 
 .PHONY: bench-scale

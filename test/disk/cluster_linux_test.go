@@ -15,8 +15,8 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cli"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/lab/localcluster"
+	"github.com/baton-cluster/baton/server/resources"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 )
 
 const (

@@ -21,7 +21,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/server/resources"
 )
 
 // tokenBytes is the length of a marker's token, which has 60 random bits.

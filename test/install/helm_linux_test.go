@@ -12,8 +12,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/checker"
-	"github.com/baton-cluster/baton/internal/lab/demo"
+	"github.com/baton-cluster/baton/lab/checker"
+	"github.com/baton-cluster/baton/lab/demo"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

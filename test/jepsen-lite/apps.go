@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
 )
 

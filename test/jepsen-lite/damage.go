@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 	"github.com/baton-cluster/baton/test/damage"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"

@@ -25,7 +25,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 	"github.com/baton-cluster/baton/test/jepsen-lite/netns"

@@ -11,7 +11,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 )

@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"sync"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
-	"github.com/baton-cluster/baton/internal/node/supervise"
+	"github.com/baton-cluster/baton/lab/mesh"
+	"github.com/baton-cluster/baton/server/supervise"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 )

@@ -29,7 +29,7 @@ const (
 	nodeCallPause = 400 * time.Millisecond
 )
 
-// cellProbes is the load that aims at the invariants of internal/leader/cells/DESIGN.md. It uses the HTTP API, in which a
+// cellProbes is the load that aims at the invariants of cells/DESIGN.md. It uses the HTTP API, in which a
 // caller chooses the node.
 type cellProbes struct {
 	*load

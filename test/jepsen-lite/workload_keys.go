@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/gateway/redis"
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/gateway/redis"
+	"github.com/baton-cluster/baton/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"

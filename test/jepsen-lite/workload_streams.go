@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/lab/checker"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/talk"
 )

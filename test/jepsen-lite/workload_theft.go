@@ -14,8 +14,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/mesh"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/lab/mesh"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
 )

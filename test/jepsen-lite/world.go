@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
 )

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/leader/director"
-	"github.com/baton-cluster/baton/internal/raft/lease"
+	"github.com/baton-cluster/baton/cluster/lease"
+	"github.com/baton-cluster/baton/director"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
 )

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker/ingress"
+	"github.com/baton-cluster/baton/worker/ingress"
 )
 
 // link is a client's stream to a process: in order and without duplicates, like

@@ -10,15 +10,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/director"
 	"github.com/baton-cluster/baton/internal/env"
-	"github.com/baton-cluster/baton/internal/lab/memlog"
-	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
-	"github.com/baton-cluster/baton/internal/worker/handler"
-	"github.com/baton-cluster/baton/internal/worker/ingress"
+	"github.com/baton-cluster/baton/lab/memlog"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker"
+	"github.com/baton-cluster/baton/worker/handler"
+	"github.com/baton-cluster/baton/worker/ingress"
 )
 
 var (

@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/internal/worker"
+	"github.com/baton-cluster/baton/lab/memlog"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker"
 )
 
 // scene is a cell as it is played.

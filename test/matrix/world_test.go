@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/raft/lease"
+	"github.com/baton-cluster/baton/cluster/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 

@@ -19,13 +19,13 @@ var (
 	// and of all that is in the log, a second later.
 	LateNews = []Edit{
 		{
-			"internal/worker/worker.go", "func (w *Worker) Observe(events []state.Event) {\n",
+			"worker/worker.go", "func (w *Worker) Observe(events []state.Event) {\n",
 			"func (w *Worker) Observe(events []state.Event) {\n" +
 				"\tif _, ok := w.leaseLeft(w.Incarnation()); !ok && w.Incarnation() != 0 {\n\t\ttime.AfterFunc(time.Second, func() { w.hear(events) })\n\t\treturn\n\t}\n\tw.hear(events)\n}\n\n" +
 				"func (w *Worker) hear(events []state.Event) {\n",
 		},
 		{
-			"internal/node/incarnation/renewer.go",
+			"server/incarnation/renewer.go",
 			"\tif ended {\n\t\tr.fenceSelf(renewal.Incarnation)",
 			"\tif ended {\n\t\ttime.AfterFunc(time.Second, func() { r.fenceSelf(renewal.Incarnation) })",
 		},

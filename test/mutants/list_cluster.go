@@ -6,11 +6,11 @@ var clusterMutants = []Mutant{
 		Name:      "promise-after-withdrawal",
 		Invariant: "L2",
 		Fault:     "a server promises what it has agreed to fence",
-		Package:   "internal/raft/lease",
+		Package:   "cluster/lease",
 		Test:      "TestExplore",
 		Edits: []Edit{
 			{
-				"internal/raft/lease/server.go",
+				"cluster/lease/server.go",
 				"\tcase s.withdrawn[r.Incarnation]:\n\t\treturn wire.Code_LEASE_WITHDRAWN\n",
 				"",
 			},
@@ -20,21 +20,21 @@ var clusterMutants = []Mutant{
 		Name:      "restart-withdraws",
 		Invariant: "L3",
 		Fault:     "a server that has restarted withdraws at once",
-		Package:   "internal/raft/lease",
+		Package:   "cluster/lease",
 		Test:      "TestExplore",
 		Edits: []Edit{
-			{"internal/raft/lease/server.go", "quiet: now + bound, bound: bound}", "quiet: now, bound: bound}"},
+			{"cluster/lease/server.go", "quiet: now + bound, bound: bound}", "quiet: now, bound: bound}"},
 		},
 	},
 	{
 		Name:      "former-voters-forgotten",
 		Invariant: "L4",
 		Fault:     "a worker is fenced while it holds a lease from former voters",
-		Package:   "internal/raft/lease",
+		Package:   "cluster/lease",
 		Test:      "TestExplore/voters_change_under_a_lease",
 		Edits: []Edit{
 			{
-				"internal/raft/lease/poll.go",
+				"cluster/lease/poll.go",
 				"\t\tif p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n",
 				"\t\tif false && p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n",
 			},
@@ -49,7 +49,7 @@ var clusterMutants = []Mutant{
 		Nemesis:   "estrange",
 		Edits: []Edit{
 			{
-				"internal/leader/director/detect.go",
+				"director/detect.go",
 				"\tif sus.ended {\n\t\tr.proposeFence(",
 				"\tif sus.ended || sus.why != \"\" {\n\t\tr.proposeFence(",
 			},
@@ -62,12 +62,12 @@ var clusterMutants = []Mutant{
 		Storm:     "power-cut,power-cut-in-sync",
 		Edits: []Edit{
 			{
-				"internal/raft/raftlog/waldisk.go",
+				"cluster/raftlog/waldisk.go",
 				"segment.NewFiler(path, l.files)",
 				"segment.NewFiler(path, unsyncedFiles{l.files})",
 			},
 			{
-				"internal/raft/raftlog/waldisk.go",
+				"cluster/raftlog/waldisk.go",
 				"// walLog adds integrity checks, deferred syncs and the mark to the library's log.",
 				"type unsyncedFiles struct{ types.VFS }\n\nfunc (f unsyncedFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {\n\tw, err := f.VFS.Create(dir, name, size)\n\treturn unsyncedFile{w}, err\n}\n\nfunc (f unsyncedFiles) OpenWriter(dir, name string) (types.WritableFile, error) {\n\tw, err := f.VFS.OpenWriter(dir, name)\n\treturn unsyncedFile{w}, err\n}\n\ntype unsyncedFile struct{ types.WritableFile }\n\nfunc (unsyncedFile) Sync() error { return nil }\n\n// walLog adds integrity checks, deferred syncs and the mark to the library's log.",
 			},
@@ -101,7 +101,7 @@ var clusterMutants = []Mutant{
 		Test:      "TestArchiveOutlastsAnOutage",
 		Edits: []Edit{
 			{
-				"internal/leader/archiver/shipper.go",
+				"backup/archiver/shipper.go",
 				"return partial == name })\n\t\t}\n\t\treturn err",
 				"return partial == name })\n\t\t}\n\t\treturn nil",
 			},
@@ -124,7 +124,7 @@ var clusterMutants = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestArchiveIsKept",
 		Edits: []Edit{
-			{"internal/leader/archiver/inspector.go", "(hasNewLoss || lacksBase) && !in.missesFiles", "hasNewLoss || lacksBase"},
+			{"backup/archiver/inspector.go", "(hasNewLoss || lacksBase) && !in.missesFiles", "hasNewLoss || lacksBase"},
 		},
 	},
 	{
@@ -134,7 +134,7 @@ var clusterMutants = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestArchiveOutlastsClocksAndLosses",
 		Edits: []Edit{
-			{"internal/archive/replay.go", "st.ArchiveTimeUS(entry.GetTimeUs(), entry.GetWallUs())", "entry.GetWallUs()"},
+			{"backup/archive/replay.go", "st.ArchiveTimeUS(entry.GetTimeUs(), entry.GetWallUs())", "entry.GetWallUs()"},
 		},
 	},
 	{
@@ -158,7 +158,7 @@ var clusterMutants = []Mutant{
 		Cells:     true,
 		Edits: []Edit{
 			{
-				"internal/leader/director/job_idle.go",
+				"director/job_idle.go",
 				"\tb.send(ctx, r)\n\treturn b.notIdle",
 				"\tb.cmd.Number = d.cfg.NowUS()\n\t_, b.err = d.propose(ctx, &wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: b.cmd}})\n\treturn b.notIdle",
 			},
@@ -186,7 +186,7 @@ var clusterMutants = []Mutant{
 			{"store/parcel.go", "!cells.HasImported(page.GetSession())", "true"},
 			{"store/parcel.go", "!cells.HasImported(s.ID) && ", ""},
 			{
-				"internal/leader/cells/import.go",
+				"cells/import.go",
 				"\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
 				"\t_, _ = p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
 			},
@@ -241,8 +241,8 @@ var clusterMutants = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestCellIsRestored",
 		Edits: []Edit{
-			{"internal/node/access/authorize.go", "err = s.Cells().CheckServing()", "_ = s"},
-			{"internal/leader/cells/client.go", "err = cells.CheckServing()", "_ = cells"},
+			{"server/internal/access/authorize.go", "err = s.Cells().CheckServing()", "_ = s"},
+			{"cells/client.go", "err = cells.CheckServing()", "_ = cells"},
 		},
 	},
 	{
@@ -252,7 +252,7 @@ var clusterMutants = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestMessagesAndReusedIDs",
 		Edits: []Edit{
-			{"internal/worker/locate/open.go", "version != 0 && r.cfg.Cells != nil", "version != 0 && false"},
+			{"worker/internal/locate/open.go", "version != 0 && r.cfg.Cells != nil", "version != 0 && false"},
 		},
 	},
 }

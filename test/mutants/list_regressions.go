@@ -22,7 +22,7 @@ var regressions = []Mutant{
 		Fault:     "a late copy of a node's refused call takes effect",
 		Storm:     "late-copies",
 		Edits: []Edit{
-			{"internal/worker/node_call.go", "r.policy = &resentPolicy", "r.policy = &nodePolicy"},
+			{"worker/node_call.go", "r.policy = &resentPolicy", "r.policy = &nodePolicy"},
 		},
 	},
 	{
@@ -33,7 +33,7 @@ var regressions = []Mutant{
 		Test:      "TestReleasedCallsOfPages",
 		Edits: []Edit{
 			{
-				"internal/worker/requests.go",
+				"worker/requests.go",
 				"\tif r.seq <= win.last || r.seq < win.ack {",
 				"\tif r.seq < win.ack {\n\t\tr.prev = win.last\n\t} else if r.seq <= win.last {",
 			},
@@ -48,7 +48,7 @@ var regressions = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestRetriedNodeCallSkipsLaterSession",
 		Edits: []Edit{
-			{"internal/worker/backend/call.go", "cl.life = life\n", "_ = cl\n"},
+			{"worker/backend/call.go", "cl.life = life\n", "_ = cl\n"},
 		},
 	},
 	{
@@ -59,7 +59,7 @@ var regressions = []Mutant{
 		Test:      "TestDamagedVoter/newest_segment/missing/dli",
 		Nemesis:   "lose-file",
 		Edits: []Edit{
-			{"internal/raft/raftlog/walmark.go", "has < had {", "has < had && false {"},
+			{"cluster/raftlog/walmark.go", "has < had {", "has < had && false {"},
 		},
 	},
 	{
@@ -69,7 +69,7 @@ var regressions = []Mutant{
 		Storm:      "deposed-leaders,damaged-database",
 		StormSeeds: "1-40", // about one run in eight finds it
 		Edits: []Edit{
-			{"internal/raft/raftlog/align.go", "return entry.Term == end.Term, err", "return true, err"},
+			{"cluster/raftlog/align.go", "return entry.Term == end.Term, err", "return true, err"},
 		},
 	},
 	{
@@ -79,7 +79,7 @@ var regressions = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestOperatorWaitsForTheLease",
 		Edits: []Edit{
-			{"internal/operator/release.go", "if st.IsValidOwner(owner) {", "if false {"},
+			{"server/internal/operator/release.go", "if st.IsValidOwner(owner) {", "if false {"},
 		},
 	},
 	{
@@ -100,13 +100,13 @@ var regressions = []Mutant{
 		Test:      "TestServiceDuringEachBlockage",
 		Edits: []Edit{
 			{
-				"internal/raft/contact/contact.go",
+				"cluster/contact/contact.go",
 				"CutOff: t.hasStruckOut() || t.starvedRounds >= starvedRoundsMax}",
 				"CutOff: false}",
 			},
-			{"internal/raft/contact/verdict.go", "t.onProbation = true", ""},
-			{"internal/raft/contact/verdict.go", "if id == t.leader || len(", "if true || len("},
-			{"internal/raft/contact/lag.go", "r.lag = FarBehind", "r.lag = Behind"},
+			{"cluster/contact/verdict.go", "t.onProbation = true", ""},
+			{"cluster/contact/verdict.go", "if id == t.leader || len(", "if true || len("},
+			{"cluster/contact/lag.go", "r.lag = FarBehind", "r.lag = Behind"},
 		},
 	},
 	{
@@ -116,7 +116,7 @@ var regressions = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestServiceDuringEachImpairment/voters=3/role=leader/fault=large/dir=both",
 		Edits: []Edit{
-			{"internal/raft/contact/verdict.go", "ping.Padding = padding", "_ = padding"},
+			{"cluster/contact/verdict.go", "ping.Padding = padding", "_ = padding"},
 		},
 	},
 	{
@@ -126,7 +126,7 @@ var regressions = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestServiceDuringEachBlockage",
 		Edits: []Edit{
-			{"internal/raft/contact/contact.go", "if t.findsLeaderLate() {", "if false {"},
+			{"cluster/contact/contact.go", "if t.findsLeaderLate() {", "if false {"},
 		},
 	},
 }

@@ -29,7 +29,7 @@ var sessionMutants = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestQueryAtAnOwnerWhoseReplicaLags",
 		Edits: []Edit{
-			{"internal/worker/local_claim.go", "if w.lastResults.areIn(st, s.id) && !mayHaveExpired(", "if !mayHaveExpired("},
+			{"worker/local_claim.go", "if w.lastResults.areIn(st, s.id) && !mayHaveExpired(", "if !mayHaveExpired("},
 		},
 	},
 	{
@@ -57,10 +57,10 @@ var sessionMutants = []Mutant{
 		Name:      "lease-ignored",
 		Invariant: "P4",
 		Fault:     "an owner answers queries after its lease has run out",
-		Package:   "internal/lab/demo",
+		Package:   "lab/demo",
 		Test:      "TestPartitions",
 		Edits: []Edit{
-			{"internal/worker/read.go", "\tleft, ok := s.w.leaseLeft(rd.act.owner.GetIncarnation())", "\tleft, ok := time.Minute, true"},
+			{"worker/read.go", "\tleft, ok := s.w.leaseLeft(rd.act.owner.GetIncarnation())", "\tleft, ok := time.Minute, true"},
 		},
 	},
 	{
@@ -70,17 +70,17 @@ var sessionMutants = []Mutant{
 		Nemesis:   "oversleep",
 		Edits: []Edit{
 			{
-				"internal/worker/requests.go",
+				"worker/requests.go",
 				"\t\tf, err := att.link.Recv()\n",
 				"\t\tatt.left, att.holds = w.leaseLeft(w.Incarnation())\n\t\tf, err := att.link.Recv()\n",
 			},
 			{
-				"internal/worker/read.go",
+				"worker/read.go",
 				"\tleft, ok := s.w.leaseLeft(rd.act.owner.GetIncarnation())",
 				"\tleft, ok := rd.att.left, rd.att.holds",
 			},
 			{
-				"internal/worker/session.go",
+				"worker/session.go",
 				"type attachment struct {\n",
 				"type attachment struct {\n\tleft   time.Duration\n\tholds  bool\n",
 			},
@@ -165,7 +165,7 @@ var sessionMutants = []Mutant{
 		Test:      "TestCanaryIsRolledBack",
 		Edits: []Edit{
 			{
-				"internal/worker/read.go",
+				"worker/read.go",
 				"s.isBehindWrite(q, r) || s.stale || s.upgrade.isPending(s)",
 				"s.isBehindWrite(q, r) || s.stale",
 			},
@@ -177,7 +177,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a call's idempotency key gets no record",
 		Nemesis:   "app-kill,kill,drain",
 		Edits: []Edit{
-			{"internal/worker/external.go", "\t\tfrom.Record = x.keyed\n", ""},
+			{"worker/external.go", "\t\tfrom.Record = x.keyed\n", ""},
 		},
 	},
 	{
@@ -264,11 +264,11 @@ var sessionMutants = []Mutant{
 		Test:      "TestDrainOfIdleSessions",
 		Edits: []Edit{
 			{
-				"internal/worker/move/idle.go",
+				"worker/internal/move/idle.go",
 				"return !src.cfg.Actors.Status(m.GetSession()).InMemory && !src.hasStateToCarry(m)",
 				"return true",
 			},
-			{"internal/worker/move/idle.go", "return r != nil && !src.hasStateToCarry(m)", "return true"},
+			{"worker/internal/move/idle.go", "return r != nil && !src.hasStateToCarry(m)", "return true"},
 		},
 	},
 }

@@ -11,14 +11,14 @@ var streamMutants = []Mutant{
 		Nemesis:   "migrate,kill",
 		Edits: []Edit{
 			{
-				"internal/worker/stream_hooks.go",
+				"worker/stream_hooks.go",
 				"\t\tinfo, err := tx.TakeMessage(e.message.Timer.GetKey(), e.message.Message)\n",
 				"\t\tvar err error\n\t\tif m := e.message.Message; m.Continues() {\n" +
 					"\t\t\t_, err = tx.TakeMessage(e.message.Timer.GetKey(), wire.NewStreamPiece(m.Format(), m.Payload(), false))\n" +
 					"\t\t\treturn nil, err\n\t\t}\n\t\tinfo, _ := tx.Stream(e.message.Timer.GetKey())\n",
 			},
 			{
-				"internal/worker/stream_hooks.go",
+				"worker/stream_hooks.go",
 				"func (m *streamMessage) finish(b *batch, r *request, _ *wire.Result, err error) {\n",
 				"func (m *streamMessage) finish(b *batch, r *request, _ *wire.Result, err error) {\n" +
 					"\tif err == nil {\n\t\tm.Message[0] |= 0x80\n\t}\n",
@@ -32,7 +32,7 @@ var streamMutants = []Mutant{
 		Storm:     "crash",
 		Edits: []Edit{
 			{
-				"internal/worker/task/streams.go",
+				"worker/task/streams.go",
 				"\treply, err := r.steps.sendReport(report)\n",
 				"\treply, err := r.send(&wire.TaskReport{StreamSends: report.StreamSends})\n" +
 					"\tif err == nil {\n\t\treport.StreamSends = nil\n\t\t_, err = r.steps.sendReport(report)\n\t}\n",

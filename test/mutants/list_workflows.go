@@ -8,8 +8,8 @@ var workflowMutants = []Mutant{
 		Fault:     "a later outcome of a step or a wait replaces the first",
 		Storm:     "crash",
 		Edits: []Edit{
-			{"internal/worker/handler/journal.go", "\t\t\tif !former.Pending {\n", "\t\t\tif false {\n"},
-			{"internal/worker/handler/journal.go", "err != nil || !former.Pending {", "err != nil || false && !former.Pending {"},
+			{"worker/handler/journal.go", "\t\t\tif !former.Pending {\n", "\t\t\tif false {\n"},
+			{"worker/handler/journal.go", "err != nil || !former.Pending {", "err != nil || false && !former.Pending {"},
 		},
 	},
 	{
@@ -19,12 +19,12 @@ var workflowMutants = []Mutant{
 		Storm:     "crash",
 		Edits: []Edit{
 			{
-				"internal/worker/handler/journal.go",
+				"worker/handler/journal.go",
 				"\tcase t == nil || t.GetState().GetResult() != nil:\n",
 				"\tcase t == nil || t.GetState().GetResult() != nil:\n\t\treturn nil\n\tcase false:\n",
 			},
 			{
-				"internal/worker/handler/journal.go",
+				"worker/handler/journal.go",
 				"\terr := tx.journalOf(t.GetId()).record(key, o)\n",
 				"\terr := tx.journalOf(t.GetId()).record(key, o)\n\tif err == errHasOutcome {\n\t\treturn nil\n\t}\n",
 			},
@@ -36,7 +36,7 @@ var workflowMutants = []Mutant{
 		Fault:     "a task goes on although it has not replayed all finished steps",
 		Storm:     "crash",
 		Edits: []Edit{
-			{"internal/worker/task/replay.go", "\t\t\tr.expected[e.Key] = e.Order\n", ""},
+			{"worker/task/replay.go", "\t\t\tr.expected[e.Key] = e.Order\n", ""},
 		},
 	},
 }

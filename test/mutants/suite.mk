@@ -6,5 +6,5 @@ mutants: ## the explorer and the simulation must find each planted fault, or tho
 
 .PHONY: mutants-jepsen
 mutants-jepsen: sdk ## jepsen-lite and the demo must find the planted faults too
-	BATON_MUTANTS=1 $(GOTEST) -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/lab/demo
+	BATON_MUTANTS=1 $(GOTEST) -count=1 -timeout 1h -run TestDemoFindsMutants -v ./lab/demo
 	cd test/jepsen-lite && BATON_MUTANTS=$(MUTANTS) $(GOTEST) -count=1 -timeout 1h -run 'Test(Cell)?Mutants' -v .

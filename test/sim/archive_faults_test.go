@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/archive"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/server/recovery"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

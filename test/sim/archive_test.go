@@ -20,11 +20,11 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup"
+	"github.com/baton-cluster/baton/backup/archive"
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/server/recovery"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -402,7 +402,7 @@ func TestArchiveIsKept(t *testing.T) {
 	})
 }
 
-// TestRecordChain writes the chain of a short run under all kinds of load, for internal/archive/testdata.
+// TestRecordChain writes the chain of a short run under all kinds of load, for backup/archive/testdata.
 func TestRecordChain(t *testing.T) {
 	dir := os.Getenv("BATON_RECORD_CHAIN")
 	if dir == "" {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/leader/cells"
+	"github.com/baton-cluster/baton/cells"
 )
 
 // commitWatcher is a log handler that reports each command that package cells commits at a machine, before

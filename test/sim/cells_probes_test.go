@@ -17,7 +17,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// cellProbes is the load that aims at the invariants of internal/leader/cells/DESIGN.md.
+// cellProbes is the load that aims at the invariants of cells/DESIGN.md.
 type cellProbes struct {
 	s *stage
 	c *client // presents the open tokens

@@ -19,8 +19,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/cluster/datadir"
-	"github.com/baton-cluster/baton/internal/node/recovery"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/cluster/raftlog"
+	"github.com/baton-cluster/baton/server/recovery"
 	"github.com/baton-cluster/baton/test/damage"
 	"github.com/baton-cluster/baton/test/rig"
 )

@@ -14,7 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/cluster/statedb"
-	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/fsm/database"
 )
 
 // databaseFiles holds the files of the product's database, with what has been synced of them.

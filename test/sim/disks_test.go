@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/raft/lease"
+	"github.com/baton-cluster/baton/cluster/lease"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/leader/director"
+	"github.com/baton-cluster/baton/director"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/cluster/lease"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/gateway/redis"
+	"github.com/baton-cluster/baton/gateway/redis"
 	"github.com/baton-cluster/baton/test/resp"
 	"github.com/baton-cluster/baton/test/rig"
 )

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/cluster/raftlog"
 )
 
 // fault is one kind of trouble. start makes it, and returns what ends it.

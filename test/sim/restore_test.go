@@ -16,8 +16,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/backup/restore"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/operator/restore"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/node/incarnation"
-	"github.com/baton-cluster/baton/internal/raft/lease"
+	"github.com/baton-cluster/baton/cluster/lease"
+	"github.com/baton-cluster/baton/server/incarnation"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/server/resources"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/checker"
-	"github.com/baton-cluster/baton/internal/operator/restore"
+	"github.com/baton-cluster/baton/backup/restore"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/lab/checker"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/talk"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/operator/restore"
+	"github.com/baton-cluster/baton/backup/restore"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

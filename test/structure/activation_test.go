@@ -18,7 +18,7 @@ var activationField = regexp.MustCompile(`\.(stale|change|last|numbers|windows)\
 // TestOneFileChangesTheActivation: P4 depends on these fields, so a reviewer must find all their changes in one place.
 // The test goes by names, so give the changing fields of the worker's other types other names.
 func TestOneFileChangesTheActivation(t *testing.T) {
-	paths, err := filepath.Glob(filepath.Join(root, "internal/worker/*.go"))
+	paths, err := filepath.Glob(filepath.Join(root, "worker/*.go"))
 	rig.Must(t, err)
 	files, allowed := token.NewFileSet(), 0
 	for _, path := range paths {

@@ -22,8 +22,8 @@ func TestClientLinksNoServer(t *testing.T) {
 		module + "/cluster",
 		module + "/store",
 		module + "/migrate",
-		module + "/internal/worker",
-		module + "/internal/gateway",
+		module + "/worker",
+		module + "/gateway",
 	}
 	for _, pkg := range []string{".", "./admin", "./backend", "./examples/logins"} {
 		out, err := exec.Command("go", "list", "-deps", pkg).Output()
@@ -65,7 +65,7 @@ func TestGroupLinksNoStateMachine(t *testing.T) {
 	}
 }
 
-// TestServerLinksNoS3Client: only the programs that import server/backup/s3 carry its library.
+// TestServerLinksNoS3Client: only the programs that import backup/s3 carry its library.
 func TestServerLinksNoS3Client(t *testing.T) {
 	t.Chdir(root)
 	out, err := exec.Command("go", "list", "-deps", "./server").Output()
@@ -80,7 +80,7 @@ func TestApplicationsLinkNoDemo(t *testing.T) {
 	t.Chdir(root)
 	out, err := exec.Command("go", "list", "-deps", "./cmd/node", "./examples/server", "./examples/agent").Output()
 	rig.Must(t, err)
-	for _, pkg := range []string{"internal/lab/demo", "internal/lab/workload", "internal/lab/testengine"} {
+	for _, pkg := range []string{"lab/demo", "lab/workload", "batontest/testengine"} {
 		if strings.Contains(string(out), module+"/"+pkg) {
 			t.Errorf("a program that calls cli.Main links %s", pkg)
 		}

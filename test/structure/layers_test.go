@@ -38,7 +38,7 @@ func listReachable(dir string) []string {
 
 func TestClusterImportsNoGateway(t *testing.T) {
 	for _, dep := range listReachable("cluster") {
-		if isWithin(dep, "internal/gateway") {
+		if isWithin(dep, "gateway") {
 			t.Errorf("cluster may import %s: the gateways use the cluster, so move what both need to cluster", dep)
 		}
 	}
@@ -47,14 +47,14 @@ func TestClusterImportsNoGateway(t *testing.T) {
 func TestMeasureImportsNoPartThatItCounts(t *testing.T) {
 	for _, dep := range listReachable("internal/measure") {
 		if !isWithin(dep, "internal/measure") && dep != "internal/wire" {
-			t.Errorf("internal/measure may import %s: code that reads a part belongs in internal/observe", dep)
+			t.Errorf("internal/measure may import %s: code that reads a part belongs in server/internal", dep)
 		}
 	}
 }
 
 func TestPartsOfANodeImportNoServer(t *testing.T) {
-	if slices.Contains(listReachable("internal/node"), "server") {
-		t.Error("a part in internal/node may import server: give it a Config instead")
+	if slices.Contains(listReachable("server"), "server") {
+		t.Error("a part in server may import server: give it a Config instead")
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/lab/checker"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/lab/checker"
+	"github.com/baton-cluster/baton/lab/checker"
 )
 
 // script is the argument of a stream, and its data. It says what the session does.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-cluster/baton/internal/lab/scaffold"
+	"github.com/baton-cluster/baton/lab/scaffold"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

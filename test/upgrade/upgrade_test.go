@@ -23,8 +23,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/test/rig"
 )

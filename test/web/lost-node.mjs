@@ -105,7 +105,7 @@ async function measure(browser, checkout) {
   const { app, ticket } = await startApp(checkout, baton)
   const site = createServer(({ url }, response) => {
     response.setHeader('content-type', url === '/' ? 'text/html' : 'text/javascript')
-    response.end(url === '/' ? '' : readFileSync(`${checkout}/internal/gateway/web/jsclient/baton.mjs`))
+    response.end(url === '/' ? '' : readFileSync(`${checkout}/gateway/web/jsclient/baton.mjs`))
   }).listen(0, '127.0.0.1')
   await once(site, 'listening')
   const page = await browser.newPage()

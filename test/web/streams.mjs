@@ -45,7 +45,7 @@ const startApp = version =>
   serve({ counter: counter(version) }, { nodes, token: appToken, handleSignals: false, log: { info() {}, error() {} } })
 let app = await startApp(1)
 
-const files = { '/baton.js': '../../internal/gateway/web/jsclient/baton.mjs', '/streams-page.js': 'streams-page.js' }
+const files = { '/baton.js': '../../gateway/web/jsclient/baton.mjs', '/streams-page.js': 'streams-page.js' }
 const site = createServer(({ url }, response) => {
   response.setHeader('content-type', files[url] ? 'text/javascript' : 'text/html')
   response.end(files[url] ? readFileSync(new URL(files[url], import.meta.url)) : '<!doctype html><title>baton</title>')

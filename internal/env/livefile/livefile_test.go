@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/pkitest"
+	"github.com/baton-cluster/baton/internal/pki/pkitest"
 	"github.com/baton-cluster/baton/test/rig"
 )
 

@@ -5,7 +5,7 @@ cd "$(dirname "$0")/.."
 export BATON_BIN="${BATON_BIN:-$PWD/../../bin/baton}" # for the test kit
 install() { npm install --prefer-offline --no-fund --no-audit --loglevel=error; }
 install
-npm run --silent minify | cmp -s - ../../internal/gateway/web/jsclient/baton.mjs ||
+npm run --silent minify | cmp -s - ../../gateway/web/jsclient/baton.mjs ||
   { echo 'the client that nodes serve is not the one of sdk/typescript: run make jsclient' >&2; exit 1; }
 npm test
 node --test --test-reporter=spec test/e2e.js

@@ -12,7 +12,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/gateway/web"
+	"github.com/baton-cluster/baton/gateway/web"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/test/rig/wschannel"

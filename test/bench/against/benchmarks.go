@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/node/incarnation"
+	"github.com/baton-cluster/baton/server/incarnation"
 	"github.com/baton-cluster/baton/test/bench/counter"
 	"github.com/baton-cluster/baton/test/bench/harness"
 	"github.com/baton-cluster/baton/test/bench/nodes"

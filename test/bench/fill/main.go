@@ -10,7 +10,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/fsm/database"
 	"github.com/baton-cluster/baton/internal/env/gctune"
 	"github.com/baton-cluster/baton/test/bench/harness"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/test/bench/harness"
 )
 

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/lab/workload"
+	"github.com/baton-cluster/baton/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/workload"
 )
 
 // closeTimeout bounds the closing of sessions. Those that are left expire.

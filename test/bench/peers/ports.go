@@ -3,7 +3,7 @@ package main
 import (
 	"slices"
 
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 )
 
 // findPorts returns n different ports that are free now.

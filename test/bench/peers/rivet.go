@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/test/bench/counter"
 	"github.com/baton-cluster/baton/test/bench/harness"
 	"github.com/baton-cluster/baton/test/seaweed"

@@ -12,9 +12,9 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/demo"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/lab/workload"
+	"github.com/baton-cluster/baton/lab/demo"
+	"github.com/baton-cluster/baton/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/workload"
 	"github.com/baton-cluster/baton/test/bench/harness"
 )
 

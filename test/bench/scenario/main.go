@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton/cli"
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/test/bench/harness"
 )
 

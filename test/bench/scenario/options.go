@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/baton-cluster/baton/internal/lab/demo"
+	"github.com/baton-cluster/baton/lab/demo"
 )
 
 // drainTarget is the default of --target for a drain.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 )
 
 // cellLabelPattern matches the label "cell" where it is a metric's only or first label.

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/lab/checker"
-	"github.com/baton-cluster/baton/internal/lab/workload"
+	"github.com/baton-cluster/baton/lab/checker"
+	"github.com/baton-cluster/baton/lab/workload"
 )
 
 // servedPollEvery is how often WaitServed checks whether sessions are served again.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/lab/demo"
+	"github.com/baton-cluster/baton/lab/demo"
 )
 
 // Timeline holds the times of a failover's steps, in microseconds since the kill. 0 means unknown.

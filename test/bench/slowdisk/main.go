@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/lab/localcluster"
 	"github.com/baton-cluster/baton/test/bench/harness"
 	"github.com/baton-cluster/baton/test/bench/nodes"
 )

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { Centrifuge } from 'centrifuge'
 import { io } from 'socket.io-client'
 import { WebSocket } from 'ws'
-import { connect, Keys } from '../../../internal/gateway/web/jsclient/baton.mjs'
+import { connect, Keys } from '../../../gateway/web/jsclient/baton.mjs'
 import { Cluster, freePort } from '../../web/cluster.mjs'
 
 /** The program that main.go makes. */

@@ -3,7 +3,7 @@
 import { spawn } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { io } from 'socket.io-client'
-import { connect } from '../../../internal/gateway/web/jsclient/baton.mjs'
+import { connect } from '../../../gateway/web/jsclient/baton.mjs'
 import { backEnd } from '../../../sdk/typescript/dist/backend.js'
 import { Cluster } from '../../web/cluster.mjs'
 import { sleep, SocketIO } from './peers.mjs'

@@ -1,5 +1,5 @@
 // Package handoff searches all orders of events in the handoff of one slot between two real stores. It checks the
-// invariants of internal/leader/cells/DESIGN.md, and that the handoff can finish from each state.
+// invariants of cells/DESIGN.md, and that the handoff can finish from each state.
 //
 // Each cell's log is one atomic state machine, as Raft makes it. A fence implies that the lease has ended, which
 // package lease checks.

@@ -6,7 +6,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 )
 
 // network puts hops in force for the fault's time. Faults that overlap add up:

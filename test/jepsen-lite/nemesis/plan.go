@@ -10,7 +10,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 )
 
 // Kind of fault.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 )
 

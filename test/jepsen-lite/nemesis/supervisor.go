@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 )
 
 // Faults of the processes that report the end of a node, and of their reports.

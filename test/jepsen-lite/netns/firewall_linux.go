@@ -9,7 +9,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 )
 
 // firewall is a table in the namespace of the process. It sees what comes in from

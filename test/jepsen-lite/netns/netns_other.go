@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"os/exec"
 
-	"github.com/baton-cluster/baton/internal/lab/mesh"
+	"github.com/baton-cluster/baton/lab/mesh"
 )
 
 var errNone = errors.New("this system has no network namespaces")

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/baton-cluster/baton/cells"
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 )

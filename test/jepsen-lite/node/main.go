@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/handlers"
-	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/server/supervise"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 )
 

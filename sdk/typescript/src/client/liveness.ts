@@ -1,5 +1,5 @@
 // Decides when a WebSocket needs a ping, and when its node counts as silent. See "When a page changes its node" in
-// internal/gateway/web/DESIGN.md.
+// gateway/web/DESIGN.md.
 import { now } from './time.js'
 
 /** A node gets this long, and two round trips, to send expected data, and as long again to answer a ping. */

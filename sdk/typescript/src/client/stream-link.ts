@@ -1,4 +1,4 @@
-// The client's side of the protocol of streams. internal/worker/streams/DESIGN.md describes both sides.
+// The client's side of the protocol of streams. worker/internal/streams/DESIGN.md describes both sides.
 import { noBytes } from './bytes.js'
 import { BatonError, errorOf } from './errors.js'
 import type { Fields, Frame } from './frames.js'

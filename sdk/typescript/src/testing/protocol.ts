@@ -1,5 +1,5 @@
 // The types of the messages that the child process `baton test-engine` sends to this SDK; see
-// internal/lab/testengine/DESIGN.md.
+// batontest/testengine/DESIGN.md.
 import type { Caller } from '../context.js'
 import type { Permission } from '../login.js'
 import type { NodeMessage } from '../protocol.js'

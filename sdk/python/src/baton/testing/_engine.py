@@ -1,4 +1,4 @@
-"""The process `baton test-engine`; see internal/lab/testengine/DESIGN.md."""
+"""The process `baton test-engine`; see batontest/testengine/DESIGN.md."""
 
 import atexit
 import contextlib

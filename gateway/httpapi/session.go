@@ -1,0 +1,281 @@
+package httpapi
+
+import (
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/worker/admission"
+	"github.com/baton-cluster/baton/worker/backend"
+	"github.com/baton-cluster/baton/worker/ingress"
+)
+
+// openedBody is the response to PUT /v1/sessions/ID.
+type openedBody struct {
+	ID     string `json:"id"`
+	Ticket string `json:"ticket,omitempty"`
+}
+
+// ttlOption is a TTL that JSON gives in seconds, or as "never". It is negative for any other value.
+type ttlOption time.Duration
+
+func (t *ttlOption) UnmarshalJSON(text []byte) error {
+	switch seconds, err := strconv.ParseUint(string(text), 10, 32); {
+	case string(text) == "null":
+	case string(text) == `"never"`:
+		*t = ttlOption(wire.TTLNever)
+	case err != nil || seconds > uint64(wire.TTLMax.Seconds()):
+		*t = -1
+	default:
+		*t = ttlOption(time.Duration(seconds) * time.Second)
+	}
+	return nil
+}
+
+// parseOpenOptions decodes the body of PUT /v1/sessions/ID.
+func parseOpenOptions(session string, body []byte) (backend.SessionOptions, error) {
+	var o struct {
+		TTL      ttlOption   `json:"ttl_s"`
+		Shared   bool        `json:"shared"`
+		Identity restriction `json:"identity"`
+		Secret   []byte      `json:"secret"`
+	}
+	err := decodeOptions(body, &o)
+	switch {
+	case err != nil:
+	case o.TTL < 0:
+		err = wire.Errorf(wire.Code_BAD_REQUEST, `ttl_s is 1 to %.0f, or "never"`, wire.TTLMax.Seconds())
+	case len(o.Identity) > wire.IdentityBytesMax:
+		err = wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes", wire.IdentityBytesMax)
+	case o.Secret != nil && len(o.Secret) != wire.SecretBytes:
+		err = wire.Errorf(wire.Code_BAD_REQUEST, "a secret is %d bytes in base64", wire.SecretBytes)
+	}
+	return backend.SessionOptions{
+		ID:       session,
+		Secret:   o.Secret,
+		TTL:      time.Duration(o.TTL),
+		Shared:   o.Shared,
+		Identity: string(o.Identity),
+	}, err
+}
+
+func (x *exchange) serveOpen() error {
+	o, err := parseOpenOptions(x.session, x.body)
+	switch {
+	case err != nil:
+		return err
+	case x.who.token == nil: // the ticket was valid, so the session exists
+		x.writeJSON(http.StatusOK, openedBody{x.session, x.bearer})
+		return nil
+	}
+	return x.openSession(o, &ingress.Admission{Token: x.who.token})
+}
+
+// serveCreate serves POST /v1/sessions, which opens a session with a generated id. A login has opened it already.
+func (x *exchange) serveCreate() error {
+	switch {
+	case x.who.token != nil && x.who.permission < mayClose:
+		return wire.Errorf(wire.Code_PERMISSION_DENIED, "creating a session needs a login, or an API token with the permission close")
+	case x.who.token != nil:
+		return x.serveOpen()
+	}
+	x.writeJSON(http.StatusCreated, openedBody{ID: x.session})
+	return nil
+}
+
+// serveOpenByPage serves an open without a bearer token. The request counts against a budget only
+// once it is authorized, so that unauthenticated clients cannot use up the budget of pages.
+func (x *exchange) serveOpenByPage() error {
+	o, page, err := x.authorizeOpen()
+	if err != nil {
+		x.paceUnauthenticated()
+		return err
+	}
+	x.who = access{grant: page.Grant, permission: mayClose}
+	if err := x.admit(); err != nil {
+		return err
+	}
+	if err := x.reserve(admission.Usage{Count: 1}); err != nil {
+		return err
+	}
+	if err := x.caller.Await(x.ctx, admission.WorkAttach+len(x.body)); err != nil {
+		return err
+	}
+	return x.openSession(o, &page)
+}
+
+// openSession opens the session unless it exists, and responds.
+func (x *exchange) openSession(o backend.SessionOptions, opener *ingress.Admission) error {
+	nonce := x.nonce
+	if nonce == nil && x.key != "" {
+		nonce = wire.NonceOfKey(x.session, x.who.external(), x.key)
+	}
+	_, secret, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, o, opener, nonce)
+	if err == nil {
+		x.writeJSON(http.StatusCreated, openedBody{x.session, ticket{x.session, secret}.String()})
+	}
+	if wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
+		return err
+	}
+	body := openedBody{ID: x.session}
+	if o.Secret != nil {
+		if err := x.api.auth.checkCurrent(x.ctx, x.subject(), func(st replica) error {
+			if secretMatches(o.Secret, st.Location(x.session)) {
+				body.Ticket = ticket{x.session, o.Secret}.String()
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	x.writeJSON(http.StatusOK, body)
+	return nil
+}
+
+// authorizeOpen reads the options of the session that a page opens, and authorizes the page.
+func (x *exchange) authorizeOpen() (o backend.SessionOptions, page ingress.Admission, err error) {
+	if err = x.readBody(unauthenticatedBodyBytesMax, func(admission.Usage) error { return nil }); err != nil {
+		return o, page, err
+	}
+	if o, err = parseOpenOptions(x.session, x.body); err != nil {
+		return o, page, err
+	}
+	page, err = x.api.auth.authorizePage(x.ctx, x.r, Client{Session: x.session, Permission: mayClose, Open: &o})
+	switch {
+	case err != nil:
+	case page.Grant.GetAllowed() == mayListen:
+		err = wire.Errorf(wire.Code_PERMISSION_DENIED, "this user may only listen")
+	case o.Identity != "" && o.Identity != page.Grant.GetIdentity():
+		err = wire.Errorf(wire.Code_PERMISSION_DENIED, "only a back end opens a session for another identity")
+	}
+	o.Identity = page.Grant.GetIdentity()
+	if err == nil {
+		x.w.Header().Set(headerIdentityTag, wire.IdentityTag(o.Identity))
+	}
+	return o, page, err
+}
+
+// mayOpen reports whether the request opens its session if there is none. No request opens a generated id.
+func (x *exchange) mayOpen() bool { return x.open && !wire.IsTypedID(x.session) }
+
+// withSession runs use. If there is no session and the request may open it, it does so and runs use again.
+func (x *exchange) withSession(use func() error) error {
+	err := use()
+	if !isGone(err) || !x.mayOpen() {
+		return err
+	}
+	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &ingress.Admission{Token: x.who.token}, nil)
+	if err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
+		return err
+	}
+	return use()
+}
+
+func (x *exchange) serveCall() error {
+	reply, err := x.call(x.name, x.body)
+	if err == nil {
+		x.writeReply(reply)
+	}
+	return err
+}
+
+func (x *exchange) serveQuery() error {
+	input := x.body
+	if x.r.Method == http.MethodGet {
+		input = []byte(x.params.Get("input"))
+		if err := checkJSON(input); err != nil {
+			return err
+		}
+	}
+	reply, err := x.query(x.name, input)
+	if err == nil {
+		x.writeReply(reply)
+	}
+	return err
+}
+
+// call runs a method that may write, and sets the header Idempotent-Replayed.
+func (x *exchange) call(method string, payload []byte) ([]byte, error) {
+	req := backend.Request{Session: x.session, Method: method, Payload: payload, Key: x.key, Caller: x.who.external()}
+	req.WillOpen = x.mayOpen()
+	var resp backend.Response
+	err := x.withSession(func() (err error) {
+		resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req)
+		req.WillOpen = false
+		if x.open && resp.MayHaveRun && isGone(err) {
+			return wire.Errorf(
+				wire.Code_CLIENT_GONE,
+				"the session has ended, and it is not known whether the call took effect before that: send calls with an Idempotency-Key",
+			)
+		}
+		return err
+	})
+	x.setRetryAfter(err)
+	x.nameOwner(resp.Owner)
+	if resp.Replayed {
+		x.w.Header()["Idempotent-Replayed"] = valueTrue
+	}
+	if u := x.chargeReply(resp.Payload); u.Bytes > 0 { // the call has taken effect, so no limit refuses its reply
+		x.addUsage(u)
+	}
+	return resp.Payload, err
+}
+
+// query runs a read-only method, and sets the header Baton-Last-Push.
+func (x *exchange) query(method string, payload []byte) ([]byte, error) {
+	resp, err := x.api.cfg.Sessions.QueryAs(
+		x.ctx,
+		backend.Request{Session: x.session, Method: method, Payload: payload, Caller: x.who.external()},
+	)
+	if err != nil {
+		x.setRetryAfter(err)
+		return nil, err
+	}
+	x.nameOwner(resp.Owner)
+	x.w.Header()["Baton-Last-Push"] = []string{resp.LastPush.String()}
+	if u := x.chargeReply(resp.Payload); u.Bytes > 0 {
+		err = x.reserve(u)
+	}
+	if err == nil && len(resp.Payload) > largeReplyBytes {
+		err = x.caller.AwaitReply(x.ctx, admission.WorkOfReading(len(resp.Payload)))
+	}
+	return resp.Payload, err
+}
+
+// These headers have the id of the node that responds, and the id of the session's owner.
+const (
+	headerNode  = "Baton-Node"
+	headerOwner = "Baton-Owner"
+)
+
+// nameOwner tells a back end which node owns the session, so that its next request needs no relay. The headers have ids
+// and no address, so a response can never direct the back end's token to an address that its operator has not chosen.
+func (x *exchange) nameOwner(id string) {
+	if x.who.token != nil && id != "" {
+		h := x.w.Header()
+		h[headerNode] = []string{x.api.cfg.NodeID}
+		h[headerOwner] = []string{id}
+	}
+}
+
+// setRetryAfter asks the caller to wait if the session's owner has refused the request in an overload. Another node would
+// reach the same owner.
+func (x *exchange) setRetryAfter(err error) {
+	if wire.CodeOf(err) == wire.Code_OVERLOADED {
+		x.w.Header().Set("Retry-After", "1")
+	}
+}
+
+// smallReplyBytes is the size up to which a reply fits the connection's buffers, and so holds no
+// memory while a slow client reads it.
+const smallReplyBytes = 4 << 10
+
+// chargeReply charges a reply to the caller's rate, and returns the memory that the reply holds.
+func (x *exchange) chargeReply(reply []byte) admission.Usage {
+	x.caller.Charge(admission.WorkOfReading(len(reply)))
+	if len(reply) <= smallReplyBytes {
+		return admission.Usage{}
+	}
+	return admission.Usage{Bytes: len(reply)}
+}

@@ -1,0 +1,171 @@
+package worker
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/worker/handler"
+	"github.com/baton-cluster/baton/worker/ingress"
+)
+
+// Backend is the owner's end of node calls: calls, queries, opens and closes that a node sends for its own application
+// or for an HTTP client. Package backend is the sending end.
+type Backend struct{ w *Worker }
+
+// Backend returns the part of the worker that serves the requests of nodes, as opposed to those on clients' streams.
+func (w *Worker) Backend() Backend { return Backend{w} }
+
+// Incarnation returns the worker's current incarnation, or 0.
+func (b Backend) Incarnation() uint64 { return b.w.Incarnation() }
+
+// Open opens a session without attaching a client; see ingress.Server.Open.
+func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, client *ingress.Admission) error {
+	return b.w.ingress.Open(ctx, f, identity, client)
+}
+
+// Serve runs a node's request on a session that this worker owns. The request is a list of calls, a query, or else a
+// close. The string is the id of the sending node. After an error that node may send the request again.
+func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire.CallResp, error) {
+	w := b.w
+	sum := w.readSummary(f.GetSession())
+	if !w.isOwner(sum.Owner) || w.Stalled() {
+		if len(f.GetCalls()) == 0 {
+			return nil, errNotOwner
+		}
+		return &wire.CallResp{Refusal: refusalOf(errNotOwner), Untouched: true}, nil
+	}
+	caller := &wire.Owner{Worker: from, Incarnation: f.GetIncarnation()}
+	client := "node " + f.GetInstance()
+	switch {
+	case len(f.GetCalls()) > 0:
+		return b.serveCalls(ctx, sum, f.Life(), caller, client, f.GetCalls())
+	case f.GetQuery() != nil:
+		q := nodeQuery{w: w, sum: sum, client: client, req: b.newRequest(sum.ID, f.GetQuery())}
+		if x := q.req.external; x != nil {
+			if err := w.shedder.refuse(w.demandOfQuery(sum.ID, q.req, x.caller.Key())); err != nil {
+				return &wire.CallResp{Replies: []*wire.Reply{refusalOf(err)}}, nil
+			}
+		}
+		return q.serve(ctx)
+	}
+	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.Life())
+}
+
+// isOwner reports whether the argument names this worker and its current incarnation.
+func (w *Worker) isOwner(o *wire.Owner) bool {
+	return o.GetWorker() == w.cfg.ID && o.GetIncarnation() == w.Incarnation()
+}
+
+func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
+	r := &request{
+		origin:      handler.FromNode,
+		seq:         c.GetSeq(),
+		again:       c.GetAgain(),
+		method:      c.GetMethod(),
+		payload:     c.GetPayload(),
+		permission:  wire.Permission_PERMISSION_INTERNAL,
+		traceparent: c.GetTraceparent(),
+	}
+	r.resent, r.cause, r.old = c.GetAgain(), c.GetFirstSeq(), c.GetEarlierOwners() >= 2
+	if c.GetCaller() != nil {
+		r.setExternalCaller(session, c)
+	} else if r.method == wire.TaskCallMethod {
+		r.unwrapTaskCall()
+	}
+	if us := c.GetTimeoutUs(); us > 0 && us < timeoutUSMax {
+		r.caller.expires = b.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
+	}
+	return r
+}
+
+func (b Backend) serveCalls(
+	ctx context.Context,
+	sum state.Summary,
+	life wire.Life,
+	caller *wire.Owner,
+	client string,
+	calls []*wire.NodeCall,
+) (*wire.CallResp, error) {
+	l := &callList{life: life, caller: caller, client: client, window: state.NodeWindowName(caller), done: make(chan struct{})}
+	for _, c := range calls {
+		r := b.newRequest(sum.ID, c)
+		r.ack = calls[0].GetSeq()
+		l.reqs = append(l.reqs, r)
+	}
+	if err := b.w.shedCalls(sum, l.reqs); err != nil {
+		return &wire.CallResp{Refusal: refusalOf(err), Untouched: true}, nil
+	}
+	if slices.ContainsFunc(calls, func(c *wire.NodeCall) bool { return c.GetMethod() == wire.TaskReportMethod }) {
+		b.w.paceTaskReport(ctx, sum.ID)
+	}
+	b.w.withSession(sum.ID, func(s *session) {
+		if len(s.calls) >= callsMax {
+			l.end(wire.Errorf(wire.Code_OVERLOADED, "too many calls wait for the session"))
+			return
+		}
+		if !s.admitsNodeRequest(sum, l.reqs[0]) {
+			l.end(errNoMemory)
+			s.removeIfIdle()
+			return
+		}
+		s.calls = append(s.calls, l)
+		s.keepActive()
+		if s.act == nil {
+			s.enqueueOp(activateOp(sum))
+		}
+		s.wakeActor()
+	})
+	if err := b.await(ctx, l.done); err != nil {
+		return nil, err
+	}
+	return &l.resp, nil
+}
+
+// await waits until done is closed. It fails if ctx ends or the worker stops first.
+func (b Backend) await(ctx context.Context, done <-chan struct{}) error {
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the request is still running: retry to get its outcome")
+	case <-b.w.ctx.Done():
+		return wire.Errorf(wire.Code_SHUTTING_DOWN, "the node is shutting down: retry at the next owner")
+	}
+}
+
+// serveClose closes a session, unless its id now belongs to another session than the one that the wire.Life names. The
+// owner itself proposes the Close command, so that it has stopped answering queries under its lease by the time the
+// caller gets the response.
+func (b Backend) serveClose(ctx context.Context, id string, life wire.Life) error {
+	loc := b.w.router.LocalLocation(id)
+	if !loc.Life().IsSameSession(life) || !b.w.isOwner(loc.GetOwner()) {
+		return errNotOwner
+	}
+	done, closed := make(chan struct{}), false
+	b.w.withSession(id, func(s *session) {
+		s.enqueueOp(op{
+			refuse: func() { close(done) },
+			build: func(*session) []*wire.Command {
+				return []*wire.Command{
+					{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner()}}},
+				}
+			},
+			done: func(s *session, res []*wire.Result, err error) {
+				if closed = err == nil && res[0].GetCode() == wire.Code_OK; closed {
+					s.deactivate(wire.Code_SESSION_CLOSED, "the application has closed the session")
+				}
+				close(done)
+			},
+		})
+	})
+	if err := b.await(ctx, done); err != nil {
+		return err
+	}
+	if !closed {
+		return errNotOwner
+	}
+	return nil
+}
