@@ -16,7 +16,7 @@ import (
 // once. For a retry or a recurrence the same command sets the alarm again.
 //
 // An active session wakes up for its first timer. A session without clients
-// is activated shortly before its timer is due; see wakeup.go.
+// is activated shortly before its timer is due; see work_wakeup.go.
 
 // timerPolicy is the retry policy for alarms and tasks. If a Write exceeds a budget or a quota, the handler runs again
 // until there is space, however long that takes. Any other refusal, such as a receiver's full inbox, counts as a
@@ -122,7 +122,7 @@ func (s *session) otherWorkUS() uint64 {
 }
 
 // canRunAlarm reports whether this node's application has the handler of an alarm or task. Otherwise
-// the work of an app waits for a node that has apps; for other work, see missing.go.
+// the work of an app waits for a node that has apps; for other work, see work_missing.go.
 func (w *Worker) canRunAlarm(a *wire.Timer) bool {
 	switch id := a.GetId(); {
 	case id.BelongsToApp():

@@ -296,7 +296,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 }
 
 // detachClient cleans up after a client's stream has ended, and queues a Detach. If the stream probably ended because
-// the log did not answer, the client stays attached instead; see return.go.
+// the log did not answer, the client stays attached instead; see stall_return.go.
 func (w *Worker) detachClient(att *attachment, id string) {
 	s := w.findSession(id)
 	if s == nil {

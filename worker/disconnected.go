@@ -27,7 +27,7 @@ const (
 
 // disconnectedClients waits for clients that are attached in the log but have no stream, and detaches those that do not reconnect
 // in time (F3). There are two kinds: the clients of sessions that this worker got in a failover (failover.go), and clients
-// whose stream ended while the log did not answer (return.go).
+// whose stream ended while the log did not answer (stall_return.go).
 type disconnectedClients struct {
 	w *Worker
 	// givenUp is the highest epoch for which the wait is over. The disconnected clients of sessions that were inherited in

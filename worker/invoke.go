@@ -31,7 +31,7 @@ func (run *handlerRun) ConfirmMethod(name string) { run.req.caller.appHandler.St
 var errNotFirst error = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the handler waits for the commit of earlier requests")}
 
 // Protect implements handler.Caller. From now on the caller's cancellation or deadline no longer discards this run. If
-// the argument is true and the run is not the first of its batch, Protect fails with errNotFirst. See also over_quota.go.
+// the argument is true and the run is not the first of its batch, Protect fails with errNotFirst. See also limit_quota.go.
 func (run *handlerRun) Protect(first bool) error {
 	if first && len(run.before.cmds) > 0 {
 		return errNotFirst

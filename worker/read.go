@@ -12,7 +12,7 @@ import (
 // and after its client's earlier writes (ARCHITECTURE.md, "Life of a read").
 // The lease proves that the version was the session's latest at that time.
 // Without a lease, or at the client's request, a marker proves it; see
-// marker.go.
+// read_marker.go.
 
 // readsMax bounds the unanswered queries of one stream. The client library
 // keeps 512 outstanding, and may send them again while the earlier attempts are

@@ -165,7 +165,7 @@ type attachment struct {
 	// following holds the queries that the client follows. It is nil until the client has followed one.
 	following *followingClient
 	// listens is set for a listener, which only reads and has no record in the
-	// log; see listen.go.
+	// log; see push_listeners.go.
 	listens bool
 	// guest is set for a client, such as a web page, that only sends requests on this stream and gets no pushes on it.
 	guest bool
@@ -186,7 +186,7 @@ type attachment struct {
 	isDisconnected bool // the stream has ended, or has got its last frame
 	hadRequest     bool // a request has arrived on this stream
 	// awaited is set if the stream has ended because the log did not answer. The client stays attached, and is expected
-	// to return; see return.go.
+	// to return; see stall_return.go.
 	awaited bool
 }
 

@@ -18,7 +18,7 @@ import (
 //   - In a stall, the clients that wait for a response are sent away. Their requests stay in flight.
 //   - Idle clients would miss the pushes of a new owner, so they follow when the worker counts as cut off.
 //
-// A client that is sent away keeps its attachment, and returns to it without a command; see return.go.
+// A client that is sent away keeps its attachment, and returns to it without a command; see stall_return.go.
 
 var errStalled = wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 

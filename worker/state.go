@@ -48,7 +48,7 @@ func (s *session) isBusy() bool { return s.actor == actorWorking || s.actor == a
 //	stale     a result that the activation missed   wait for the Claim  wait      wait
 //	frozen    actors.Freeze, from any other state   parked or refused   wait      sent again by their callers
 //
-// A freeze ends in HandOver or Abandon, which make the session inactive, or in Resume (freeze.go).
+// A freeze ends in HandOver or Abandon, which make the session inactive, or in Resume (move_freeze.go).
 type serviceState uint8
 
 const (

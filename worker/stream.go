@@ -16,7 +16,7 @@ import (
 // piecesRetry is how soon the actor looks again for pieces that the local replica has not applied yet.
 const piecesRetry = 5 * time.Millisecond
 
-// Send sends a frame that may have a handler's error; see conceal.go. It implements streams.Conn.
+// Send sends a frame that may have a handler's error; see access_conceal.go. It implements streams.Conn.
 func (a *attachment) Send(f *wire.ServerFrame) error {
 	a.concealFrame(f)
 	return a.link.Send(f)

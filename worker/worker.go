@@ -1,6 +1,6 @@
 // Package worker is the owner's side of sessions. It holds an activation of each session that this node serves, runs
 // handlers, turns their effects into log commands, and replies once the commands are committed. Package move takes
-// sessions to other nodes, through the operations in actors.go.
+// sessions to other nodes, through the operations in move_actors.go.
 //
 // The worker decides nothing about ownership. Every effect is a command that the store checks against the session's
 // epoch and the worker's incarnation (S2), and an activation advances only with the results of committed commands. The

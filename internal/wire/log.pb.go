@@ -11531,7 +11531,7 @@ func (x *ArchiveSpan) GetToUnixUs() int64 {
 	return 0
 }
 
-// ArchiveClock gives log entries the times of the archive; see store/archive_clock.go.
+// ArchiveClock gives log entries the times of the archive; see store/backup_archive_clock.go.
 type ArchiveClock struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	OffsetUs    int64                  `protobuf:"varint,1,opt,name=offset_us,json=offsetUs,proto3" json:"offset_us,omitempty"`            // the archive's Unix time minus the time of entries

@@ -8,7 +8,7 @@ import (
 )
 
 // A session's listing is one row in its space, so it moves, sleeps and ends with the session. Each of its tags has a
-// further row there, which puts the session into the index sessionsByTag. tag_lists.go reads that index.
+// further row there, which puts the session into the index sessionsByTag. listing_tags.go reads that index.
 
 var listings = table.Declare(&table.Table[wire.Listing]{
 	ID: 170, Name: "listings", InSpace: true, Code: table.Message[wire.Listing],

@@ -145,7 +145,7 @@ var clusterMutants = []Mutant{
 		Test:      "TestHandoff",
 		Edits: []Edit{
 			{
-				"store/slots.go",
+				"store/cell_slots.go",
 				"case h.GetGeneration() <= cells.Link(h.GetSource()).GetExpected(), isAbandoned(cells, h):",
 				"case false:",
 			},
@@ -183,8 +183,8 @@ var clusterMutants = []Mutant{
 		Test:      "TestRandomCells",
 		Cells:     true,
 		Edits: []Edit{
-			{"store/parcel.go", "!cells.HasImported(page.GetSession())", "true"},
-			{"store/parcel.go", "!cells.HasImported(s.ID) && ", ""},
+			{"store/cell_parcel.go", "!cells.HasImported(page.GetSession())", "true"},
+			{"store/cell_parcel.go", "!cells.HasImported(s.ID) && ", ""},
 			{
 				"cells/import.go",
 				"\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
@@ -200,7 +200,7 @@ var clusterMutants = []Mutant{
 		Test:      "TestRandomCells",
 		Cells:     true,
 		Edits: []Edit{
-			{"store/parcel.go", "\ttx.RaiseEpochs(p.GetEpochs())\n", ""},
+			{"store/cell_parcel.go", "\ttx.RaiseEpochs(p.GetEpochs())\n", ""},
 		},
 	},
 	{
@@ -220,7 +220,7 @@ var clusterMutants = []Mutant{
 		Package:   "test/explore/handoff",
 		Test:      "TestHandoff",
 		Edits: []Edit{
-			{"store/state/parcel_pages.go", "ClockUs: c.OpenClockUS()}", "ClockUs: ceded.GetClockUs()}"},
+			{"store/state/cell_parcel_pages.go", "ClockUs: c.OpenClockUS()}", "ClockUs: ceded.GetClockUs()}"},
 		},
 	},
 	{

@@ -89,7 +89,7 @@ var regressions = []Mutant{
 		Package:   "test/sim",
 		Test:      "TestCellIsRestored",
 		Edits: []Edit{
-			{"store/parcel.go", "\tpublishReceipts(tx, s.ID)\n", ""},
+			{"store/cell_parcel.go", "\tpublishReceipts(tx, s.ID)\n", ""},
 		},
 	},
 	{

@@ -177,7 +177,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a call's idempotency key gets no record",
 		Nemesis:   "app-kill,kill,drain",
 		Edits: []Edit{
-			{"worker/external.go", "\t\tfrom.Record = x.keyed\n", ""},
+			{"worker/node_external.go", "\t\tfrom.Record = x.keyed\n", ""},
 		},
 	},
 	{

@@ -12,7 +12,7 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// restores proposes the steps by which a session is restored or imported. store/restore.go has the rules.
+// restores proposes the steps by which a session is restored or imported. store/backup_restore.go has the rules.
 type restores struct{ cfg *Config }
 
 // restoreRefusals explains the log's refusals. Any other refusal concerns the content.

@@ -15,7 +15,7 @@ import (
 // member, whatever crashes. An earlier commit marks the hook as pending, so that all runs of the hook have one cause.
 // A session with members is activated by every new owner, and does not expire before their leave hooks have run.
 //
-// A join hook that fails refuses its member; see join.go.
+// A join hook that fails refuses its member; see member_join.go.
 //
 // An app's hooks are known only while it is connected. While it is away the record stays as it is, and when it returns, or a
 // deploy adds or drops the hooks, the owner compares again.

@@ -42,7 +42,7 @@ func (r *Reader) ClocksOffsetUS() int64 {
 // jumps, and the leader's wall clock.
 //
 // The result is the wall clock, which is more exact, unless it is far from the backup's own clock (see
-// store/archive_clock.go). A backup without a manifest goes by the voters' clocks instead.
+// store/backup_archive_clock.go). A backup without a manifest goes by the voters' clocks instead.
 func (r *Reader) ArchiveTimeUS(entryTimeUS uint64, wallUS int64) int64 {
 	own := r.Archive().GetManifest().GetClock()
 	expected := int64(entryTimeUS) + r.ClocksOffsetUS()

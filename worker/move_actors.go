@@ -6,7 +6,7 @@ import (
 )
 
 // actors implements move.Actors, which documents what each operation guarantees. The operations of a move's source are
-// in freeze.go, and those of its target in pivot.go. It also implements ingress.Sessions, in attach.go.
+// in move_freeze.go, and those of its target in move_pivot.go. It also implements ingress.Sessions, in attach.go.
 type actors struct{ w *Worker }
 
 // Source returns the part of the worker that moves sessions to other nodes.

@@ -11,7 +11,7 @@ import (
 )
 
 // A join hook that fails refuses its member. The hook runs in the session's order, and commits together with the member
-// (presence.go), so it can count seats. Until it has succeeded, the user can do nothing that a listener could not:
+// (member_presence.go), so it can count seats. Until it has succeeded, the user can do nothing that a listener could not:
 //
 //   - No call and no hook of a stream runs for the user, whichever way the request has come.
 //   - A client is attached in the log, but gets no frame, not even Attached, and is not in the room. So to the client,
