@@ -165,7 +165,7 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	if isNew {
 		p.grown += from.window.Charge()
 	}
-	if res.Code = p.checkSpace(tx, s, c); res.Code != wire.Code_OK {
+	if res.Code = p.checkSpace(tx, s, c, nil); res.Code != wire.Code_OK {
 		return
 	}
 	// All checks have passed. The state changes from here on.

@@ -153,7 +153,7 @@ func applyDeliveryWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire
 	case m.ExpiresUs != 0 && m.ExpiresUs != s.ExpiresUS:
 		state.Messages.Delete(tx, m)
 		res.Duplicate = true
-	case applyUnattendedWrite(tx, s, c, res):
+	case applyUnattendedWrite(tx, s, c, m, res):
 		state.Messages.Delete(tx, m)
 		if d.GetFailure() != wire.Code_OK {
 			returnMessage(tx, s.Owner.Worker, m, d.GetFailure(), d.GetFailureText())

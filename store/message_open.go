@@ -58,19 +58,19 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 		SecretHash: make([]byte, wire.HashBytes),
 		Nonce:      binary.BigEndian.AppendUint64(senderDigest(m), hashOfLog(tx)),
 	}
-	user, limit := m.Caller(), callLimit
+	user, kind := m.Caller(), unpaidWork
 	if tx.CanPay(s, user) {
 		s.Sponsor = user
 	}
 	if user.Kind == wire.CallerUser {
-		limit = backgroundLimit
+		kind = userMessage
 	}
 	switch {
 	case tx.Cells().CheckHome(s.ID) != wire.Code_OK || holdsOpen(tx, s.ID):
 		return wire.Code_RETRY
 	case tx.WouldExceedBudget(s.Bytes() + state.MessageCharge(m)):
 		return wire.Code_BUDGET_EXCEEDED
-	case !mayOpen(tx, s, payer{limit: limit}):
+	case !mayOpen(tx, s, kind):
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	s.ResetTTL(tx.TimeUS())

@@ -51,7 +51,7 @@ func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code 
 	if code := checkOpen(tx, c, s.Bytes()); code != wire.Code_OK {
 		return code
 	}
-	if !mayOpen(tx, s, payer{limit: callLimit, isOwn: true}) {
+	if !mayOpen(tx, s, userCall) {
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	s.ResetTTL(tx.TimeUS()) // a new session counts as detached (S8)

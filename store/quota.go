@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// This file decides who pays for a Write, and whether it fits that caller's quota. DESIGN.md has the rules.
+// This file decides whether a Write fits its payer's quota. quota_kinds.go says who pays, and DESIGN.md says why.
 
 // eighths is a multiple of a caller's quota of bytes.
 type eighths uint64
@@ -46,89 +46,69 @@ func fitsReserve(a state.Allowance, bytes int) bool {
 }
 
 // mayOpen reports whether the new session s fits the quotas of its API token, and of its sponsor or else its opener.
-func mayOpen(tx *state.Tx, s *state.Session, by payer) bool {
+// The session counts like the bytes of a Write of the given kind.
+func mayOpen(tx *state.Tx, s *state.Session, kind writeKind) bool {
 	hasPlace := func(a state.Allowance) bool {
 		return a.Quota.GetSessions() == 0 || uint64(a.Sessions) < a.Quota.GetSessions()
 	}
 	user, token := tx.Allowance(cmp.Or(s.Sponsor, s.Opener())), tx.Allowance(s.TokenKey())
-	return hasPlace(token) && fitsLimit(token, s.Bytes(), callLimit) &&
-		hasPlace(user) && (fitsLimit(user, s.Bytes(), by.limit) || by.isOwn && fitsReserve(user, s.Bytes()))
-}
-
-// payer says who pays for a Write.
-type payer struct {
-	guest wire.CallerKey // zero if the opener pays
-	limit eighths        // for a Write that stores something
-	// isOwn is set if the bytes count in Usage.OwnBytes, and may use ownReserve.
-	isOwn bool
-	// isSessionWork is set for an alarm, a leave hook, a tick, a signal or a save, which any member may have caused.
-	isSessionWork bool
-}
-
-// choosePayer sets p.payer.
-func (p *writePlan) choosePayer(tx *state.Tx, s *state.Session, c *wire.Write) {
-	user, timer := wire.DecodeCallerKey(c.GetUser()), c.GetTimer().GetId()
-	isAlarm := timer != nil && !timer.IsTask()
-	isLeave := len(c.GetMembers()) > 0 && c.GetMembers()[0].GetDelete()
-	p.payer = payer{limit: callLimit, isOwn: !isAlarm && !isLeave && c.GetDelivery() == nil}
-	if timer != nil || isLeave || c.GetDelivery() != nil || c.GetNode().GetReport() != nil {
-		p.payer.limit = backgroundLimit
-	}
-	switch {
-	case c.GetByOpener():
-	case tx.CanPay(s, user):
-		p.payer.guest = user
+	switch rule := quotaRules[kind]; {
+	case !hasPlace(token), !hasPlace(user), !fitsLimit(token, s.Bytes(), callLimit):
+		return false
+	case fitsLimit(user, s.Bytes(), rule.limit):
+		return true
 	default:
-		p.payer = payer{limit: callLimit}
+		return rule.isOwn && fitsReserve(user, s.Bytes())
 	}
-	p.payer.isSessionWork = string(c.GetUser()) == wire.UnknownUser || (isAlarm || isLeave) && (c.GetByOpener() || !user.IsZero())
 }
 
 // fitsQuota reports whether the payer can afford a Write that makes its session grow by so many bytes.
 func (p *writePlan) fitsQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) bool {
-	isGuest := !p.payer.guest.IsZero()
-	bytes := grown - p.unread
-	if isGuest {
-		pending := bytes - p.stored
-		bytes = p.stored + max(0, pending+min(0, s.UnpaidPendingBytes()))
-	}
-	sent := 0
-	for _, m := range c.GetSends() {
-		if len(m.GetUser()) > 0 || p.payer.isSessionWork {
-			sent += state.MessageCharge(m)
-		}
-	}
-	isEnding := s.Closing || c.GetClose() || len(c.GetUser()) == 0 && !c.GetByOpener() && isExpiry(tx, s, c)
-	if s.Closing { // only its messages outlast the session
-		bytes = 0
-	} else if isEnding {
-		bytes = -s.StoredBytes()
-	}
-	bytes += sent
+	b := &p.bill
+	bytes := p.paidGrowth(s, grown) + b.paidMessageBytes
 	if bytes <= 0 {
 		return true
 	}
-	a := tx.Allowance(p.payer.guest)
-	if !isGuest {
-		a = tx.OpenerAllowance(s)
+	a := b.allowance(tx, s)
+	sendsLittle := b.paidMessageBytes == 0 || fitsClosingAllowance(tx, c)
+	limit := p.chooseLimit(tx, bytes, sendsLittle)
+	switch {
+	case b.isSessionWork && !b.freesSession:
+		return p.fitsSessionWork(tx, s, a, limit, bytes)
+	case fitsLimit(a, bytes, limit):
+		return true
+	case b.isOwn:
+		return sendsLittle && fitsReserve(a, bytes)
+	case b.delivered != nil && b.paidBy == itsUser:
+		return fitsDelivery(a, bytes, b.delivered)
 	}
-	limit := p.payer.limit
-	sendsLittle := sent == 0 || fitsClosingAllowance(tx, c)
-	if isEnding || p.stored <= 0 && sendsLittle {
-		limit = replyLimit
-	} else if limit > callLimit && takesLastEighth(tx, bytes) {
-		limit = callLimit
-	}
-	if p.payer.isSessionWork && !isEnding {
-		return p.fitsSessionWork(tx, s, a, limit, bytes, sent)
-	}
-	return fitsLimit(a, bytes, limit) || p.payer.isOwn && sendsLittle && fitsReserve(a, bytes) ||
-		c.GetDelivery() != nil && (isGuest || c.GetByOpener()) && fitsDelivery(a, bytes, tx.Inbox(s.ID, 0, 1)[0])
+	return false
 }
 
-// isExpiry reports whether a Write is that of an expiry hook, and lets its session end.
-func isExpiry(tx *state.Tx, s *state.Session, c *wire.Write) bool {
-	return c.GetDelivery() != nil && len(c.GetTimers()) == 0 && tx.Inbox(s.ID, 0, 1)[0].GetExpiresUs() != 0
+// paidGrowth returns the part of the session's growth that counts against the payer's quota. It may be negative.
+func (p *writePlan) paidGrowth(s *state.Session, grown int) int {
+	switch {
+	case s.Closing: // only its messages outlast the session
+		return 0
+	case p.bill.freesSession:
+		return -s.StoredBytes()
+	case p.bill.isOfGuest():
+		pending := grown - p.unread - p.stored // replies and pushes
+		free := max(0, -s.UnpaidPendingBytes())
+		return p.stored + max(0, pending-free)
+	}
+	return grown - p.unread
+}
+
+// chooseLimit returns the part of the quota up to which the payer may add so many bytes.
+func (p *writePlan) chooseLimit(tx *state.Tx, bytes int, sendsLittle bool) eighths {
+	switch {
+	case p.bill.freesSession, p.stored <= 0 && sendsLittle:
+		return replyLimit
+	case p.bill.limit > callLimit && takesLastEighth(tx, bytes):
+		return callLimit
+	}
+	return p.bill.limit
 }
 
 // takesLastEighth reports whether so many more bytes would reach into the part of the disk budget that is kept for calls.
@@ -137,22 +117,29 @@ func takesLastEighth(tx *state.Tx, bytes int) bool {
 	return used+uint64(bytes) > budget-budget/8
 }
 
-// fitsSessionWork reports whether an alarm, a hook, a tick, a signal or a save may add so many bytes, of which sent are
-// messages. Another member may have caused that work, so it has an allowance and limits beside its payer's quota.
-func (p *writePlan) fitsSessionWork(tx *state.Tx, s *state.Session, a state.Allowance, limit eighths, bytes, sent int) bool {
-	fits, users := fitsLimit(a, bytes, limit), state.Allowance{Quota: tx.Cluster().GetIdentityQuota()}
-	if users.Quota.GetBytes() == 0 || fits && p.stored <= 0 && sent == 0 {
+// fitsSessionWork reports whether an alarm, a hook, a tick, a signal or a save may add so many bytes. Another member may
+// have caused that work, so it has an allowance and limits beside its payer's quota.
+func (p *writePlan) fitsSessionWork(tx *state.Tx, s *state.Session, a state.Allowance, limit eighths, bytes int) bool {
+	fits := fitsLimit(a, bytes, limit)
+	anyUser := state.Allowance{Quota: tx.Cluster().GetIdentityQuota()}
+	if anyUser.Quota.GetBytes() == 0 {
 		return fits
 	}
-	held := tx.ImposedBytes(s, p.payer.guest) + bytes
-	isSmall := held <= workAllowance(users.Quota.GetBytes())
+	stores, sends := p.stored > 0, p.bill.paidMessageBytes > 0
+	if fits && !stores && !sends {
+		return true
+	}
+	held := tx.ImposedBytes(s, p.bill.guest) + bytes
+	isSmall := held <= workAllowance(anyUser.Quota.GetBytes())
 	switch {
 	case takesLastEighth(tx, bytes):
-		return fits && isSmall && sent == 0
-	case a.Quota == nil:
-		return p.stored <= 0 || int64(held) <= backgroundLimit.of(users)
+		return fits && isSmall && !sends
+	case a.Quota == nil: // the payer has no quota, as in the session of a back end
+		return !stores || int64(held) <= backgroundLimit.of(anyUser)
+	case fits:
+		return true
 	}
-	return fits || isSmall && !p.payer.guest.IsZero() && fitsLimit(a, sent, allowanceSendLimit)
+	return p.bill.isOfGuest() && isSmall && fitsLimit(a, p.bill.paidMessageBytes, allowanceSendLimit)
 }
 
 // fitsDelivery keeps a user who is full from losing a message that was accepted, such as a bill. Its handler can always
@@ -162,21 +149,25 @@ func fitsDelivery(a state.Allowance, bytes int, m *wire.Message) bool {
 	return bytes <= closingAllowance && fitsLimit(a, bytes, replyLimit+1)
 }
 
-// fitsTokenQuota is like fitsQuota, for the API token that has opened the session.
+// fitsTokenQuota is like fitsQuota, for the API token that has opened the session. A session that ends always fits.
 func (p *writePlan) fitsTokenQuota(tx *state.Tx, s *state.Session, grown int) bool {
-	return grown <= p.unread || fitsLimit(tx.Allowance(s.TokenKey()), grown-p.unread, callLimit)
+	bytes := grown - p.unread
+	if bytes <= 0 || p.bill.closes || p.bill.expires {
+		return true
+	}
+	return fitsLimit(tx.Allowance(s.TokenKey()), bytes, callLimit)
 }
 
 // charge books an applied Write, which has added so many bytes to Session.StoredBytes.
 func (p *writePlan) charge(tx *state.Tx, s *state.Session, stored int) {
-	if p.payer.guest.IsZero() {
+	if !p.bill.isOfGuest() {
 		// What a back end stores in its own session must not stop that session's alarms.
-		isOfBackend := s.Identity == "" && !p.payer.isSessionWork && stored > 0
-		tx.ChargeOpener(s, stored, p.payer.isOwn || isOfBackend)
+		isOfBackend := s.Identity == "" && !p.bill.isSessionWork && stored > 0
+		tx.ChargeOpener(s, stored, p.bill.isOwn || isOfBackend)
 		return
 	}
 	pending := min(p.grown-p.stored-p.unread, max(0, s.UnpaidPendingBytes()))
-	tx.ChargeGuest(s, p.payer.guest, stored, pending, p.payer.isOwn)
+	tx.ChargeGuest(s, p.bill.guest, stored, pending, p.bill.isOwn)
 }
 
 // reportSlowStreams tells the owner which streams it must close, because an applied Write has sent to readers who have

@@ -54,7 +54,7 @@ func applyWrite(tx *state.Tx, c *wire.Write, res *wire.Result) {
 	case *wire.Write_Delivery:
 		applyDeliveryWrite(tx, s, c, res)
 	case *wire.Write_Hook:
-		applyUnattendedWrite(tx, s, c, res)
+		applyUnattendedWrite(tx, s, c, nil, res)
 	default:
 		res.Code = wire.Code_BAD_REQUEST
 	}
@@ -70,16 +70,16 @@ func applyTimerWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Re
 	case !tx.IsDue(t): // the owner only estimates log time
 		res.Code, res.TimeUs = wire.Code_RETRY, tx.TimeUS()
 	default:
-		applyUnattendedWrite(tx, s, c, res)
+		applyUnattendedWrite(tx, s, c, nil, res)
 	}
 }
 
 // applyUnattendedWrite applies a Write for which no caller waits, and which has no reply: that of a timer, a message or
-// a hook. It reports whether the Write was accepted, and otherwise sets res.Code.
-func applyUnattendedWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) bool {
+// a hook. delivered is that message, or nil. It reports whether the Write was accepted, and otherwise sets res.Code.
+func applyUnattendedWrite(tx *state.Tx, s *state.Session, c *wire.Write, delivered *wire.Message, res *wire.Result) bool {
 	p, code := planWrite(tx, s, c, pushesReceived(s, "", 0))
 	if code == wire.Code_OK {
-		code = p.checkSpace(tx, s, c)
+		code = p.checkSpace(tx, s, c, delivered)
 	}
 	res.Code = code
 	if code != wire.Code_OK {
@@ -107,7 +107,7 @@ type writePlan struct {
 	isExact bool
 	// stored and unread are the parts of grown that are due to Session.StoredBytes, and to the lists of streams.
 	stored, unread int
-	payer          payer
+	bill           bill
 	// itemBytes is the part of grown that is due to the items of the session's lists and maps.
 	itemBytes int
 	// overdraft is set if the Write only deletes, and the record of its idempotency key exceeds the cluster's budgets.
@@ -212,55 +212,6 @@ func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, fl
 		return wire.Code_OUTBOX_FULL
 	}
 	p.grown += s.Pushes.Charge(p.outbox.Plus(added).Minus(s.Pushes.Outbox))
-	return wire.Code_OK
-}
-
-// checkSpace returns BUDGET_EXCEEDED or QUOTA_EXCEEDED if the planned Write would exceed a budget of the cluster or a
-// quota, and otherwise OK. It may change the plan to make the Write fit: if no client is attached, it gives up the
-// pushes that the session holds for the next client, and it lets the idempotency record of a deletion exceed the
-// budgets.
-func (p *writePlan) checkSpace(tx *state.Tx, s *state.Session, c *wire.Write) wire.Code {
-	p.choosePayer(tx, s, c)
-	code := p.checkBudgetAndQuota(tx, s, c, p.grown)
-	if code != wire.Code_OK && p.makeExact(tx, s) {
-		code = p.checkBudgetAndQuota(tx, s, c, p.grown)
-	}
-	if code != wire.Code_OK && !s.HasAttachedReceiver() &&
-		p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
-		p.grown -= s.Pushes.Charge(p.outbox)
-		p.outbox, code = state.Size{}, wire.Code_OK
-	}
-	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(tx, c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {
-		p.overdraft = true
-		return wire.Code_OK
-	}
-	return code
-}
-
-// upgradeAllowance is how many bytes a Write may add beyond the cluster's budgets if it upgrades a session's state to
-// the application's newer version. No quota applies to such a Write. Until a session is upgraded, no handler can read
-// it or delete from it, so a refusal would keep its user from freeing space.
-const upgradeAllowance = 4 << 10
-
-func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) wire.Code {
-	sent := 0
-	for _, m := range c.GetSends() {
-		sent += state.MessageCharge(m)
-	}
-	switch record := state.RecordCharge(c.GetReply()); {
-	case c.GetHook().GetUpgrade():
-		if grown+sent > upgradeAllowance && tx.WouldExceedBudget(grown+sent) {
-			return wire.Code_BUDGET_EXCEEDED
-		}
-	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudget(grown+sent+record):
-		return wire.Code_BUDGET_EXCEEDED
-	case isDeletion(tx, c), c.GetNode().GetRefused():
-	case s.Closing && fitsClosingAllowance(tx, c): // the session frees its space only after the close hooks of its streams
-	case tx.WouldExceedBudget(grown+sent) && (sent > s.StoredBytes() || opensReceiver(tx, c) || !isExpiry(tx, s, c)):
-		return wire.Code_BUDGET_EXCEEDED
-	case !p.fitsQuota(tx, s, c, grown), !s.Closing && !c.GetClose() && !p.fitsTokenQuota(tx, s, grown) && !isExpiry(tx, s, c):
-		return wire.Code_QUOTA_EXCEEDED
-	}
 	return wire.Code_OK
 }
 
@@ -375,54 +326,6 @@ func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) 
 		return wire.Code_TOO_MANY
 	}
 	return wire.Code_OK
-}
-
-// isDeletion reports whether a Write counts as a deletion. The budgets do not apply to a deletion, so that a full
-// cluster can be emptied (S9). A Write counts if it deletes keys or items or cancels timers, and neither stores
-// data nor sets a timer. A Write that closes its session counts whatever else it changes, if its messages
-// fit closingAllowance.
-func isDeletion(tx *state.Tx, c *wire.Write) bool {
-	switch {
-	case deletesOnly(c):
-		return true
-	case c.GetClose():
-		return fitsClosingAllowance(tx, c)
-	}
-	setsTimer := slices.ContainsFunc(c.GetTimers(), func(t *wire.TimerChange) bool { return !t.GetCancel() })
-	return len(c.GetTimers()) > 0 && !setsTimer && !storesData(c)
-}
-
-// closingAllowance is how many bytes of messages, such as a last bill, a Write of a closing session may add beyond the
-// cluster's budgets. The sum is bounded, because a full cluster opens no sessions.
-const closingAllowance = 8 << 10
-
-// fitsClosingAllowance reports whether a Write's messages fit closingAllowance. One that must open its receiver in this
-// cell never fits, because a full cell would return it to a sender that is gone.
-func fitsClosingAllowance(tx *state.Tx, c *wire.Write) bool {
-	sent := 0
-	for _, m := range c.GetSends() {
-		sent += state.MessageCharge(m)
-	}
-	return sent <= closingAllowance && !opensReceiver(tx, c)
-}
-
-// opensReceiver reports whether a message of the Write must open its receiver in this cell.
-func opensReceiver(tx *state.Tx, c *wire.Write) bool {
-	return slices.ContainsFunc(c.GetSends(), func(m *wire.Message) bool {
-		return m.GetOpen() != nil && !tx.HasSession(m.GetTo()) && tx.MissingSessionCode(m.GetTo()) != wire.Code_OTHER_CELL
-	})
-}
-
-// deletesOnly reports whether the Write only deletes keys, items, its listing, or its session.
-func deletesOnly(c *wire.Write) bool {
-	deletes := c.GetClose() || c.GetListing() != nil || len(c.GetChanges())+len(c.GetCollections()) > 0
-	return deletes && len(c.GetTimers()) == 0 && !storesData(c)
-}
-
-// storesData reports whether the Write sets a key, an item or a listing, or has a push or a message.
-func storesData(c *wire.Write) bool {
-	setsKey := slices.ContainsFunc(c.GetChanges(), func(ch *wire.Change) bool { return !ch.GetDelete() })
-	return setsKey || setsItems(c.GetCollections()) || len(c.GetPushes())+len(c.GetSends())+len(c.GetListing().GetTags()) > 0
 }
 
 func compareKeys(a, b *wire.Change) int { return strings.Compare(a.GetKey(), b.GetKey()) }
