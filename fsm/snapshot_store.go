@@ -52,8 +52,12 @@ func (s *snapshotStore) replaceHeld(durable bool) (released []heldSnapshot, err 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	listed, err := s.List()
-	if err != nil || len(listed) == 0 || len(s.held) > 0 && s.held[len(s.held)-1].meta.ID == listed[0].ID {
+	if err != nil || len(listed) == 0 {
 		return nil, err
+	}
+	holdsNewest := len(s.held) > 0 && s.held[len(s.held)-1].meta.ID == listed[0].ID
+	if holdsNewest {
+		return nil, nil
 	}
 	meta, m, err := s.read(listed[0].ID)
 	if err != nil {

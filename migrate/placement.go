@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
@@ -119,7 +118,8 @@ func rankHighest(session string, workers []Candidate, accept func(*Candidate) bo
 			continue
 		}
 		score := w.RendezvousScore(session)
-		if best < 0 || score > bestScore || score == bestScore && cmp.Compare(w.ID, workers[best].ID) < 0 {
+		winsTie := best >= 0 && score == bestScore && w.ID < workers[best].ID
+		if best < 0 || score > bestScore || winsTie {
 			best, bestScore = i, score
 		}
 	}

@@ -127,8 +127,10 @@ func NewIncoming(req *wire.TransferReq) (*Incoming, error) {
 // pivot. AddChunk fails with BAD_REQUEST if req is not a valid chunk of this transfer.
 func (a *Incoming) AddChunk(req *wire.TransferReq) (received uint64, whole bool, err error) {
 	total, at, n := uint64(len(a.buf)), req.GetOffset(), uint64(len(req.GetSealed()))
-	if req.GetTotal() != total || req.GetSum() != a.sum || at > total || n != min(ChunkBytes, total-at) ||
-		at%ChunkBytes != 0 && at != total {
+	isSameSnapshot := req.GetTotal() == total && req.GetSum() == a.sum
+	isAligned := at%ChunkBytes == 0 || at == total
+	hasChunkSize := at <= total && n == min(ChunkBytes, total-at)
+	if !isSameSnapshot || !isAligned || !hasChunkSize {
 		return 0, false, wire.Errorf(wire.Code_BAD_REQUEST, "invalid chunk: %d bytes at offset %d of %d", n, at, total)
 	}
 	if bit := uint64(1) << (at / ChunkBytes); n > 0 && a.chunks&bit == 0 {

@@ -110,7 +110,10 @@ func attachClient(tx *state.Tx, s *state.Session, client string, number uint64) 
 func dropStaleWindows(tx *state.Tx, s *state.Session) {
 	var past []string
 	for i := range s.Windows {
-		if w := &s.Windows[i]; w.IsOfNode() && !tx.IsWindowOfValidNode(w) || !w.IsOfNode() && isDisplaced(s, w.Client) {
+		w := &s.Windows[i]
+		isOfEndedNode := w.IsOfNode() && !tx.IsWindowOfValidNode(w)
+		isOfDisplacedClient := !w.IsOfNode() && isDisplaced(s, w.Client)
+		if isOfEndedNode || isOfDisplacedClient {
 			past = append(past, w.Client)
 		}
 	}
@@ -158,7 +161,9 @@ func windowToDrop(s *state.Session, identity string, exclusive bool) (client str
 			return w.Client, true
 		}
 		most := slices.MinFunc(attached, first).Identity
-		if count[most] <= wire.ClientWindowsMax/2 || most == w.Identity || most == "" && identity != "" {
+		otherHasMajority := most != w.Identity && count[most] > wire.ClientWindowsMax/2
+		sparesAnonymous := most == "" && identity != ""
+		if !otherHasMajority || sparesAnonymous {
 			return w.Client, true
 		}
 	}

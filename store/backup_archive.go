@@ -48,7 +48,7 @@ func applyNoteArchive(tx *state.Tx, c *wire.NoteArchive, res *wire.Result) {
 		update(tx, state.Archives, old, func(a *wire.ArchiveProgress) { a.Wanted = tx.Index() })
 	case c.GetManifest() != nil:
 		noteManifest(tx, c.GetManifest(), res)
-	case old.Manifest == nil && (c.GetInspection() != nil || c.GetBaseWanted() || c.GetFollowClocks()):
+	case old.Manifest == nil && needsManifest(c):
 		res.Code = wire.Code_CHANGE_MISMATCH
 	case c.GetInspection() != nil:
 		noteInspection(tx, c.GetInspection(), res)
@@ -59,6 +59,11 @@ func applyNoteArchive(tx *state.Tx, c *wire.NoteArchive, res *wire.Result) {
 	default:
 		noteGap(tx, c.GetGapUntil(), res)
 	}
+}
+
+// needsManifest reports whether c reports or asks for something that only a backup with a manifest can have.
+func needsManifest(c *wire.NoteArchive) bool {
+	return c.GetInspection() != nil || c.GetBaseWanted() || c.GetFollowClocks()
 }
 
 // noteSegment records that the continuous backup has uploaded f, a file with a range of log entries. The range may

@@ -48,7 +48,8 @@ func reconcileArchiveClock(tx *state.Tx, report clockReport) {
 		} else {
 			openDoubt(tx, clock, report.sinceUS, isOutage)
 		}
-		isConfirmed := report.isConfirmed || isOutage && tx.WallClock().PendingUs == 0 || HasClockStepLasted(&tx.Reader, tx.EntryTimeUS())
+		isSettledOutage := isOutage && tx.WallClock().PendingUs == 0
+		isConfirmed := report.isConfirmed || isSettledOutage || HasClockStepLasted(&tx.Reader, tx.EntryTimeUS())
 		if clock.Open != nil && isConfirmed {
 			followClocks(tx, clock)
 		} else if proto.Equal(wasOpen, clock.Open) {

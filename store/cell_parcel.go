@@ -156,8 +156,9 @@ func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
 	}
 	isBadPiece := func(p *wire.ItemPiece) bool { return !arrives(p.GetSession()) || !state.IsValidPiece(p) }
 	isBadPage := func(p *wire.ParcelPage) bool { return !arrives(p.GetSession()) || !areValid(p.GetRows(), true) }
-	return headers, (!c.GetLive() || len(headers) <= 1) && areValid(c.GetRows(), false) &&
-		!slices.ContainsFunc(c.GetPieces(), isBadPiece) && !slices.ContainsFunc(c.GetPages(), isBadPage)
+	hasTooMany := c.GetLive() && len(headers) > 1 // a live move has one session
+	hasBadPart := slices.ContainsFunc(c.GetPieces(), isBadPiece) || slices.ContainsFunc(c.GetPages(), isBadPage)
+	return headers, !hasTooMany && !hasBadPart && areValid(c.GetRows(), false)
 }
 
 // reportImported reports whether a session has come from another cell by a move, and still has the owner and epoch that
@@ -179,7 +180,8 @@ func reportImported(tx *state.Tx, session string, exportedIn uint64, res *wire.R
 // if there was no live state. Otherwise the session has no owner, as after a crash, or stays asleep.
 func addParcelContent(tx *state.Tx, s *state.Session, p *wire.Parcel, c *wire.ImportSessions) {
 	tx.RaiseEpochs(p.GetEpochs())
-	if to := state.OwnerOf(p.GetTarget()); (c.GetLive() || p.GetIdle()) && tx.IsValid(to) && tx.CanRead(to, s) {
+	losesNoLiveState := c.GetLive() || p.GetIdle()
+	if to := state.OwnerOf(p.GetTarget()); losesNoLiveState && tx.IsValid(to) && tx.CanRead(to, s) {
 		giveToTarget(tx, s, to, &wire.OwnerChange{Reason: state.ReasonOtherCell, Migration: tx.Position()}, c.GetWarm())
 	} else {
 		s.Owner.Incarnation = 0 // the former owner may be a valid worker of this cell

@@ -112,8 +112,8 @@ func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
 // there: the source was removed, has retired, or has gone on to another handoff.
 func isAbandoned(cells state.Cells, h *wire.Handoff) bool {
 	source := cells.Copy(h.GetSource())
-	return cells.List().HasRemoved(h.GetSource()) || source.GetRetired() ||
-		source.GetGeneration() >= h.GetGeneration() && !isSameHandoff(source.GetOutgoing(), h)
+	hasGoneOn := source.GetGeneration() >= h.GetGeneration() && !isSameHandoff(source.GetOutgoing(), h)
+	return cells.List().HasRemoved(h.GetSource()) || source.GetRetired() || hasGoneOn
 }
 
 // dropAbandonedArrival makes this cell stop expecting sessions from another cell, if that cell will never begin the

@@ -46,8 +46,9 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 			own += added
 		}
 	}
-	if own > wire.CollectionsMax || all > wire.AllCollectionsMax ||
-		p.itemBytes > 0 && uint64(s.ItemBytes()+p.itemBytes) > tx.ItemBytesMax() {
+	areTooMany := own > wire.CollectionsMax || all > wire.AllCollectionsMax
+	growTooLarge := p.itemBytes > 0 && uint64(s.ItemBytes()+p.itemBytes) > tx.ItemBytesMax()
+	if areTooMany || growTooLarge {
 		return wire.Code_COLLECTIONS_FULL
 	}
 	p.grown += p.itemBytes

@@ -20,8 +20,10 @@ const notOpenedText = "the receiver does not exist, and there is no room to open
 // isValidOpen reports whether the options with which a message asks to open its receiver are well formed. o is nil, and
 // valid, for a message that opens nothing.
 func isValidOpen(o *wire.MessageOpen) bool {
-	return o == nil ||
-		wire.IsValidTTL(o.GetTtlUs()) && len(o.GetIdentity()) <= wire.IdentityBytesMax && len(o.GetToken()) <= wire.AppCodeBytesMax
+	if o == nil {
+		return true
+	}
+	return wire.IsValidTTL(o.GetTtlUs()) && len(o.GetIdentity()) <= wire.IdentityBytesMax && len(o.GetToken()) <= wire.AppCodeBytesMax
 }
 
 // openAndEnqueue opens the receiver of the new message m, which does not exist in this cell, and adds m to its inbox.

@@ -114,8 +114,8 @@ func isValidPlan(moves []*wire.PlannedMove, targets []*wire.Owner) bool {
 	size := 0
 	for i, m := range moves {
 		size += len(m.GetSession()) + plannedMoveBytes
-		if state.CheckSessionID(m.GetSession()) != wire.Code_OK || int(m.GetTo()) >= len(targets) ||
-			i > 0 && m.GetSession() <= moves[i-1].GetSession() {
+		isOutOfOrder := i > 0 && m.GetSession() <= moves[i-1].GetSession()
+		if state.CheckSessionID(m.GetSession()) != wire.Code_OK || int(m.GetTo()) >= len(targets) || isOutOfOrder {
 			return false
 		}
 	}

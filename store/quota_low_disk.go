@@ -17,7 +17,8 @@ import (
 // a refusal, and all commands other than Write and KeyWrite.
 func StoredBytes(c *wire.Command) int {
 	w := c.GetWrite()
-	if w != nil && !deletesOnly(w) && !w.GetNode().GetRefused() || slices.ContainsFunc(c.GetKeyWrite().GetOps(), storesValue) {
+	storesInSession := w != nil && !deletesOnly(w) && !w.GetNode().GetRefused()
+	if storesInSession || slices.ContainsFunc(c.GetKeyWrite().GetOps(), storesValue) {
 		return proto.Size(c)
 	}
 	return 0

@@ -68,6 +68,11 @@ type Recovery struct {
 func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	next, isCell := max(s.Epochs(), b.Floor), s.Cells().Enabled()
 	newCluster := !slices.Equal(b.ClusterID, s.Cluster().GetClusterId())
+	hasOwnID := validLabel(b.ClusterID) && newCluster
+	if isCell { // it may keep the id of its cluster, but its log needs one too
+		hasOwnID = validLabel(b.ClusterID) && validLabel(b.LogID)
+	}
+	hasKeys := len(b.Root) == wire.WrappedRootBytes && validLabel(b.Nonce)
 	switch {
 	case next > state.EpochMax-state.EpochLeap:
 		return wire.Errorf(
@@ -76,8 +81,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 			next,
 			uint64(state.EpochMax-state.EpochLeap),
 		)
-	case !validLabel(b.ClusterID) || !newCluster && !isCell || isCell && !validLabel(b.LogID) || b.Voter == "" || b.Index <= s.Index() ||
-		len(b.Root) != wire.WrappedRootBytes || !validLabel(b.Nonce):
+	case !hasOwnID, !hasKeys, b.Voter == "", b.Index <= s.Index():
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a new cluster needs an id, keys, a voter and a log index of its own")
 	}
 	const why = "another cluster began from this state"

@@ -29,8 +29,9 @@ var stateBytesMax = wire.StateBytesMax
 // apply them with the next entry, or after Raft's commit timeout.
 func concernsOtherNodes(c *wire.Command, _ bool) bool {
 	w := c.GetWrite()
-	return len(w.GetPushes()) > 0 && w.GetClient() == nil || len(w.GetSends()) > 0 || w.GetDelivery().GetFailure() != wire.Code_OK ||
-		len(w.GetExpel()) > 0
+	pushesWithoutClient := len(w.GetPushes()) > 0 && w.GetClient() == nil
+	returnsMessage := w.GetDelivery().GetFailure() != wire.Code_OK
+	return pushesWithoutClient || len(w.GetSends()) > 0 || returnsMessage || len(w.GetExpel()) > 0
 }
 
 // applyWrite applies a Write, which holds all effects of one run of a handler. It checks that the Write comes from the

@@ -163,7 +163,9 @@ func (s *session) hasAckToCommit(q *queue) bool {
 	if win == nil {
 		return false
 	}
-	return q.received > win.pushAck && !s.act.outbox.IsEmpty() || q.ackWanted && q.acked > win.ack
+	freesPushes := q.received > win.pushAck && !s.act.outbox.IsEmpty()
+	freesReplies := q.ackWanted && q.acked > win.ack
+	return freesPushes || freesReplies
 }
 
 const (

@@ -160,7 +160,10 @@ func (a *activation) adoptHeader(row *wire.SessionRow, position uint64) {
 // isFollowedBy reports whether the activation was up to date just before the command that produced the result. If the
 // result has a row, only its header can then differ from the activation. s.mu is held.
 func (s *session) isFollowedBy(res *wire.Result) bool {
-	return s.act != nil && !s.stale && s.act.change == res.GetBefore() && (res.Row == nil || res.Row.GetEpoch() == s.act.epoch)
+	if s.act == nil || s.stale || s.act.change != res.GetBefore() {
+		return false
+	}
+	return res.Row == nil || res.Row.GetEpoch() == s.act.epoch
 }
 
 // applyResult advances the activation by this worker's Write, Cancel, Ack or Detach, and reports whether it has done so.

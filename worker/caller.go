@@ -133,7 +133,12 @@ func (c *caller) resetForRerun() {
 }
 
 func (c *caller) errLocked(now time.Duration) error {
-	if c.gone == nil && !c.protected && c.expires > 0 && (now >= c.expires || c.ctx != nil && context.Cause(c.ctx) == errTooLate) {
+	canExpire := c.gone == nil && !c.protected && c.expires > 0
+	if !canExpire {
+		return c.gone
+	}
+	hasTimedOut := c.ctx != nil && context.Cause(c.ctx) == errTooLate
+	if now >= c.expires || hasTimedOut {
 		c.gone = errTooLate
 	}
 	return c.gone

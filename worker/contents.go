@@ -61,7 +61,9 @@ func (s *session) readContents(forQuery bool) (c contents, ok bool) {
 	if act.allKeys == nil || len(act.collections) > 0 {
 		c.replica = &replicaView{w: s.w, id: s.id, change: act.change, base: act.recentItems.base}
 	}
-	if act.allKeys == nil || forQuery && c.replica != nil && s.w.appliedIndex() >= c.replica.base {
+	needsKeys := act.allKeys == nil
+	queriesItems := forQuery && c.replica != nil
+	if needsKeys || (queriesItems && s.w.appliedIndex() >= c.replica.base) {
 		if c.replica.take() != nil {
 			return contents{}, false
 		}

@@ -32,7 +32,8 @@ func (w *Worker) mayCrashNode(r *request) bool {
 	switch r.origin {
 	case handler.FromClient, handler.FromNode, handler.FromMessage:
 		m := w.app.Method(r.method)
-		return m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick || r.method == wire.ResolveMethod
+		isLocalHandler := m.Kind != 0 && !m.Remote && !m.Builtin && !m.Quick
+		return isLocalHandler || r.method == wire.ResolveMethod
 	case handler.FromAlarm, handler.FromAlarmFailure, handler.FromTaskResult:
 		return r.event != nil && !r.event.timer.BelongsToApp() // a timer gets its event only when it runs
 	}

@@ -150,7 +150,9 @@ func (b *batch) bindState() bool {
 func (b *batch) runHandlers() {
 	b.over = handler.NewOverlay(b.s.w.app, &b.state, b.act.label)
 	for _, r := range b.reqs {
-		if b.bytes >= batchBytesMax || b.listBytes > listReplyBytes || len(b.cmds) > 0 && b.cutoff.isReached.Load() {
+		isFull := b.bytes >= batchBytesMax || b.listBytes > listReplyBytes
+		isLate := len(b.cmds) > 0 && b.cutoff.isReached.Load()
+		if isFull || isLate {
 			return
 		}
 		if r.cancel {

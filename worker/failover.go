@@ -19,7 +19,8 @@ import (
 // lease (F2). Only the actor calls it, so no command of the session is in flight. s.mu is held.
 func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Result) {
 	w := s.w
-	if s.queues[att.name] != nil || s.act != nil && s.act.epoch != c.GetEpoch() || !w.disconnected.areAwaited(c.GetEpoch()) {
+	hasOtherEpoch := s.act != nil && s.act.epoch != c.GetEpoch()
+	if s.queues[att.name] != nil || hasOtherEpoch || !w.disconnected.areAwaited(c.GetEpoch()) {
 		return nil
 	}
 	var number uint64

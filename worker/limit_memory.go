@@ -95,7 +95,8 @@ func (a *activation) dataBytes() int {
 // yet. s.mu is held.
 func (s *session) reserveMemory(sum state.Summary, user wire.CallerKey) bool {
 	f := &s.memory
-	if s.w.cfg.Memory == nil || len(s.queues) > 0 || f.holding != nil && !f.isOver {
+	isReserved := f.holding != nil && !f.isOver
+	if s.w.cfg.Memory == nil || len(s.queues) > 0 || isReserved {
 		return true
 	}
 	f.user = user

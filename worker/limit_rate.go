@@ -64,7 +64,8 @@ func (r *request) user() wire.CallerKey {
 	case r.isInternal():
 	case r.external != nil && !r.external.caller.GetBackend():
 		return r.external.caller.Key()
-	case r.att != nil && (r.att.grant.GetIdentity() != "" || r.att.guest || r.att.listens):
+	case r.att == nil:
+	case r.att.grant.GetIdentity() != "", r.att.guest, r.att.listens:
 		return r.att.grant.Key()
 	}
 	return wire.CallerKey{}

@@ -242,7 +242,12 @@ func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.Ap
 		r.policy = &leavePolicy
 	}
 	r.event.inApp = apps.Takes(r.origin)
-	if hooks := s.w.app.Hooks(); !r.event.inApp && (m.Joining && !hooks.Join || !m.Joining && !hooks.Leave) {
+	hooks := s.w.app.Hooks()
+	hasLocalHook := hooks.Leave
+	if m.Joining {
+		hasLocalHook = hooks.Join
+	}
+	if !r.event.inApp && !hasLocalHook {
 		r.outcome = &wire.Reply{}
 	}
 	return r

@@ -38,7 +38,11 @@ const (
 // evidence of a handler that crashes its node.
 func crashSeries(history []*wire.OwnerChange) []*wire.OwnerChange {
 	i := len(history)
-	for i > 0 && history[i-1].GetProcessEnded() && (i == len(history) || history[i].GetWallUs()-history[i-1].GetWallUs() < lostTogether.Microseconds()) {
+	for i > 0 && history[i-1].GetProcessEnded() {
+		isLongBeforeNext := i < len(history) && history[i].GetWallUs()-history[i-1].GetWallUs() >= lostTogether.Microseconds()
+		if isLongBeforeNext {
+			break
+		}
 		i--
 	}
 	return history[i:]

@@ -55,7 +55,9 @@ func (w *Worker) RefusesClose(session string, isNew bool, g *wire.Grant, p wire.
 	if p == wire.Permission_PERMISSION_INTERNAL {
 		return false
 	}
-	if t := w.app.TypeOf(session); g.GetLogin() != nil || t.IsKnown || t.OfApp && !isNew {
+	t := w.app.TypeOf(session)
+	wasCreatedByApp := t.OfApp && !isNew
+	if g.GetLogin() != nil || t.IsKnown || wasCreatedByApp {
 		return true
 	}
 	w.cfg.View(func(st *state.Reader) { hasType = st.HasHadType(session) })
@@ -110,7 +112,13 @@ func (w *Worker) canCreate(session string) bool { return w.app.TypeOf(session).I
 
 // awaitsCreation reports whether the session is new, and its app is expected to return or has just returned. s.mu is held.
 func (s *session) awaitsCreation() bool {
-	return s.act.isNew && (s.w.app.AppHooks(s.id).Away || s.w.canCreate(s.id) && s.upgrade.failure == nil)
+	if !s.act.isNew {
+		return false
+	}
+	if s.w.app.AppHooks(s.id).Away {
+		return true
+	}
+	return s.w.canCreate(s.id) && s.upgrade.failure == nil
 }
 
 // isEmpty reports whether a session has no keys and no collections.
@@ -119,7 +127,10 @@ func (c *committed) isEmpty() bool { return c.bytes == 0 && len(c.collections) =
 // wakeForCreation activates a new session of this worker, so that it is created even if nobody uses it.
 func (u *wakeups) wakeForCreation(id string) {
 	sum := u.w.readSummary(id)
-	if sum.IsNew && u.w.isOwner(sum.Owner) && (u.w.canCreate(id) || u.w.app.AppHooks(id).Away) {
+	if !sum.IsNew || !u.w.isOwner(sum.Owner) {
+		return
+	}
+	if u.w.canCreate(id) || u.w.app.AppHooks(id).Away {
 		u.wakeSession(id, func(*session) bool { return true })
 	}
 }

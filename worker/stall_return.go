@@ -20,7 +20,7 @@ func (w *Worker) isAfterDelay() bool {
 // is held.
 func (s *session) keepAttachment(att *attachment) bool {
 	q := s.queueOf(att)
-	if q == nil || q.leaving || att.listens || !att.awaited && !s.w.isAfterDelay() {
+	if q == nil || q.leaving || att.listens || !s.mayHaveStalled(att) {
 		return false
 	}
 	att.awaited = true
@@ -28,12 +28,15 @@ func (s *session) keepAttachment(att *attachment) bool {
 	return true
 }
 
+// mayHaveStalled reports whether a stall of the log may be the reason why an attachment's stream has ended. s.mu is held.
+func (s *session) mayHaveStalled(att *attachment) bool { return att.awaited || s.w.isAfterDelay() }
+
 // takeOverAttachment lets a client's new stream continue the attachment of its former stream without an Attach command,
 // after an outage of the log (F4). It reports false if that is not safe, and the client must attach through the log.
 // Only the actor calls it, so no command of the session is in flight. s.mu is held.
 func (s *session) takeOverAttachment(att *attachment, f *wire.AttachReq, loc *wire.Location) bool {
 	q := s.queues[att.name]
-	if q == nil || q.leaving || s.service() != serviceServing || !q.att.awaited && !s.w.isAfterDelay() {
+	if q == nil || q.leaving || s.service() != serviceServing || !s.mayHaveStalled(q.att) {
 		return false
 	}
 	former := q.att

@@ -121,7 +121,8 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	state.Waiting = ""
 	// End the task if it has no attempt left. Its result handler runs next. An attempt may also have been lost before
 	// the task was held for lack of code.
-	if !isWorkflow && (lost || awaitedCode) && limits.IsLast(state.GetAttempts()-state.GetLosses().GetExcused()) {
+	mayBeLost := lost || awaitedCode
+	if !isWorkflow && mayBeLost && limits.IsLast(state.GetAttempts()-state.GetLosses().GetExcused()) {
 		failure = handler.ErrorReply(
 			wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()),
 		)

@@ -81,7 +81,8 @@ func (q *taskQueue) fits(s *taskShare, bytes int, first *taskShare) bool {
 	if s.used+bytes <= q.limit/256 {
 		return q.used+bytes <= q.limit
 	}
-	return (first == nil || first == s) && q.isWithinShare(s, bytes) && q.used+bytes <= q.limit/8*7
+	hasTurn := first == nil || first == s
+	return hasTurn && q.isWithinShare(s, bytes) && q.used+bytes <= q.limit/8*7
 }
 
 // findFirst returns the share that has least among those that wait for the node's memory, or nil. q.mu is held.

@@ -33,7 +33,11 @@ type upgrade struct {
 
 // isNeeded reports whether the session is active with state of an older version.
 func (u *upgrade) isNeeded(s *session) bool {
-	return s.act != nil && (s.act.stateVersion < s.w.stateVersion || u.isRequested && u.appsVersion == s.w.app.Hooks().AppsVersion)
+	if s.act == nil {
+		return false
+	}
+	isWantedByApp := u.isRequested && u.appsVersion == s.w.app.Hooks().AppsVersion
+	return s.act.stateVersion < s.w.stateVersion || isWantedByApp
 }
 
 // request makes the actor create the session, or run an app's upgrade of its state, before any other handler. It does
@@ -222,5 +226,6 @@ func (w *Worker) FailedUpgrades() (ids []string) {
 // application and read no keys: a push, a task's report or an acknowledgement. These work even if the session's upgrade
 // has failed.
 func (r *request) bypassesApplication() bool {
-	return r.origin == handler.FromNode && (r.method == wire.PushMethod || r.method == wire.TaskReportMethod || r.method == wire.AckMethod)
+	isBuiltin := r.method == wire.PushMethod || r.method == wire.TaskReportMethod || r.method == wire.AckMethod
+	return r.origin == handler.FromNode && isBuiltin
 }

@@ -50,7 +50,8 @@ func (u *wakeups) trackSession(session string) {
 // application can have alarms or tasks.
 func (u *wakeups) start() {
 	w, every := u.w, sweepEvery
-	if w.app.Hooks().Alarm || w.app.Hooks().Apps || w.cfg.Tasks != nil && w.cfg.Tasks.HasTasks() {
+	hasTasks := w.cfg.Tasks != nil && w.cfg.Tasks.HasTasks()
+	if w.app.Hooks().Alarm || w.app.Hooks().Apps || hasTasks {
 		every = alarmsEvery
 	}
 	w.spawn(func() { u.poll(every) })

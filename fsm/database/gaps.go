@@ -49,7 +49,11 @@ func (g *gaps) add(from, first, to []byte) {
 	if first != nil {
 		to = first
 	}
-	if len(from) == 0 || to == nil || to[0] != from[0] && !bytes.Equal(to, table.Key(from[:1]).PrefixEnd()) {
+	if len(from) == 0 || to == nil {
+		return
+	}
+	spansTables := to[0] != from[0] && !bytes.Equal(to, table.Key(from[:1]).PrefixEnd())
+	if spansTables {
 		return
 	}
 	g.mu.Lock()

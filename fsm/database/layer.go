@@ -35,7 +35,11 @@ type layer struct {
 // put sets the key of a slot. isNew is set if the key does not exist.
 func (l *layer) put(at *table.Slot, key, value []byte, isNew bool) {
 	tag := byte(tagSet)
-	if at.Exists && at.Value[0] == tagInserted || !at.Exists && isNew {
+	isInserted := isNew
+	if at.Exists {
+		isInserted = at.Value[0] == tagInserted
+	}
+	if isInserted {
 		tag = tagInserted
 	}
 	l.fill(at, key, tag, value)

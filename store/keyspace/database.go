@@ -60,7 +60,8 @@ func (e *eval) runCount(op *wire.KeyOp) *wire.KeyReply {
 	e.finishEdit()
 	if op.GetFlags()&CountAll == 0 {
 		next, ok := e.t.NextDeadline()
-		e.ended = e.ended || ok && e.now < next && next <= e.clock
+		countsExpiredKey := ok && e.now < next && next <= e.clock
+		e.ended = e.ended || countsExpiredKey
 		return numberReply(e.t.census[op.GetDatabase()%Databases].keys)
 	}
 	e.spendReply(2*Databases, 0)

@@ -299,16 +299,21 @@ func (e *eval) runSet(op *wire.KeyOp) *wire.KeyReply {
 			reply = e.valueReply(f.value)
 		}
 	}
-	if op.GetFlags()&SetAbsent != 0 && f.ok || op.GetFlags()&SetPresent != 0 && !f.ok {
+	failsNX := op.GetFlags()&SetAbsent != 0 && f.ok
+	failsXX := op.GetFlags()&SetPresent != 0 && !f.ok
+	if failsNX || failsXX {
 		if op.GetFlags()&SetReturn != 0 {
 			return reply
 		}
 		return noneReply()
 	}
 	same := f.ok && f.kind == kindString && f.value == string(firstArg(op))
-	keepsExpiry := op.GetFlags()&SetKeepTTL != 0 || f.expires == 0 && op.GetTtlUs() == 0 && !deadlinePassed(op)
+	staysPersistent := f.expires == 0 && op.GetTtlUs() == 0 && !deadlinePassed(op)
+	keepsExpiry := op.GetFlags()&SetKeepTTL != 0 || staysPersistent
 	switch {
-	case same && (keepsExpiry && e.mayOmitWrite(&f.item) || e.canMergeRefresh(&f.item, op)):
+	case same && keepsExpiry && e.mayOmitWrite(&f.item):
+		return reply
+	case same && e.canMergeRefresh(&f.item, op):
 		return reply
 	case !e.write:
 		return needsWriteReply()

@@ -112,7 +112,8 @@ func (e *eval) lastChangeRevision(key []byte, f found) uint64 {
 // counts them as changes. So runWatch flags the key, and its next write is not skipped.
 func (e *eval) runWatch(op *wire.KeyOp) *wire.KeyReply {
 	f := e.findKey(op.GetKey())
-	if f.ok && (f.kind == kindString || f.kind == kindHash || f.hasSlack(e.now)) && f.flags&flagWatched == 0 {
+	maySkipWrites := f.kind == kindString || f.kind == kindHash || f.hasSlack(e.now)
+	if f.ok && maySkipWrites && f.flags&flagWatched == 0 {
 		if !e.write {
 			return needsWriteReply()
 		}

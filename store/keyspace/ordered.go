@@ -351,7 +351,9 @@ func (e *eval) runZAdd(op *wire.KeyOp) *wire.KeyReply {
 		if again {
 			old, there = given[place].value, true
 		}
-		if there && flags&ScoreAbsent != 0 || !there && flags&ScorePresent != 0 {
+		failsNX := there && flags&ScoreAbsent != 0
+		failsXX := !there && flags&ScorePresent != 0
+		if failsNX || failsXX {
 			continue
 		}
 		if there && flags&ScoreAdd != 0 {
@@ -361,7 +363,9 @@ func (e *eval) runZAdd(op *wire.KeyOp) *wire.KeyReply {
 			}
 			f.value = string(PackScore(sum))
 		}
-		if there && (flags&ScoreGreater != 0 && f.value <= old || flags&ScoreLess != 0 && f.value >= old) {
+		failsGT := there && flags&ScoreGreater != 0 && f.value <= old
+		failsLT := there && flags&ScoreLess != 0 && f.value >= old
+		if failsGT || failsLT {
 			continue
 		}
 		last = numberReply(scoreNumber(f.value))

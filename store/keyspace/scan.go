@@ -38,7 +38,9 @@ func (e *eval) runScan(op *wire.KeyOp) *wire.KeyReply {
 		}
 		// Keys with the same leading hash bits share a cursor, so they are returned in the same
 		// page.
-		if s.count > 0 && r.hash>>cursorShift != last && (counted >= s.count || e.used-began >= ScanWork) {
+		hasNewCursor := r.hash>>cursorShift != last
+		isPageFull := counted >= s.count || e.used-began >= ScanWork
+		if s.count > 0 && hasNewCursor && isPageFull {
 			reply.Number, reply.None = int64(last+1), s.prefix != "" && counted < s.count
 			return false
 		}
@@ -78,8 +80,9 @@ func (s *scanner) matchRow(e *eval, r row) (key string, ok bool) {
 	e.spendWork(workKey)
 	db, key := SplitQualifiedKey(keyOf(r.rec))
 	expires := uint64At(r.rec, atExpires)
-	if db != s.db || !strings.HasPrefix(key, s.prefix) || expires != 0 && expires <= e.clock ||
-		s.kind != "" && s.kind != kindNames[r.rec[0]] {
+	hasExpired := expires != 0 && expires <= e.clock
+	hasOtherType := s.kind != "" && s.kind != kindNames[r.rec[0]]
+	if db != s.db || !strings.HasPrefix(key, s.prefix) || hasExpired || hasOtherType {
 		return "", false
 	}
 	e.spendWork(MatchGlobWork(s.pattern, key))

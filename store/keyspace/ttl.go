@@ -39,8 +39,9 @@ func (i *item) reportedTTL(clock uint64) uint64 {
 // slackFromUS. A refresh may extend the key's life by more than the TTL. A key that holds the empty string is therefore
 // never refreshed: applications create such a key only for its expiry, which their other keys may have to outlive.
 func (i *item) isRefresh(op *wire.KeyOp) bool {
-	return op.GetDeadlineMs() == 0 && i.flags&flagAbsolute == 0 && op.GetTtlUs() == i.ttl && i.ttl >= slackFromUS &&
-		(i.kind != kindString || i.value != "")
+	isRelative := op.GetDeadlineMs() == 0 && i.flags&flagAbsolute == 0
+	isEmptyString := i.kind == kindString && i.value == ""
+	return isRelative && op.GetTtlUs() == i.ttl && i.ttl >= slackFromUS && !isEmptyString
 }
 
 // canMergeRefresh reports whether op can be answered without a write, because it only repeats the key's TTL, and an

@@ -39,8 +39,10 @@ func revocationOf(r table.Readable, session, identity string) *wire.Revocation {
 // Credentials of unknown age have issuedUS 0.
 func (r *Reader) Revoked(session, identity string, issuedUS int64) bool {
 	covers := func(v *wire.Revocation) bool { return v != nil && issuedUS <= v.GetIssuedUs() }
-	return r.RevocationCount() > 0 &&
-		(covers(r.Revocation(session, "")) || covers(r.Revocation("", identity)) || covers(r.Revocation(session, identity)))
+	if r.RevocationCount() == 0 {
+		return false
+	}
+	return covers(r.Revocation(session, "")) || covers(r.Revocation("", identity)) || covers(r.Revocation(session, identity))
 }
 
 // Revocations returns a page of up to limit revocations, ordered by session and then by identity. The page begins after

@@ -25,7 +25,10 @@ var JoinTokens = table.Declare(&table.Table[wire.JoinToken]{
 // AreValidJoinNodes reports whether a join token may admit the given number of nodes. A token that is tied to a node's
 // name admits exactly one. With an empty name it may admit up to wire.JoinTokenNodesMax.
 func AreValidJoinNodes(nodes uint32, name string) bool {
-	return nodes == 1 || nodes > 1 && nodes <= wire.JoinTokenNodesMax && name == ""
+	if name != "" {
+		return nodes == 1
+	}
+	return nodes >= 1 && nodes <= wire.JoinTokenNodesMax
 }
 
 // IsUsedUp reports whether a join token has no use left.

@@ -61,8 +61,11 @@ func (r *Reader) MissingApps() map[string][]string {
 	for w := range Workers.All(r) {
 		self := Owner{w.GetId(), w.GetIncarnation()}
 		for _, prefix := range known {
-			if r.IsValid(self) && !w.HasApp(prefix) &&
-				(isActive(w) && present.HasApp(prefix) || len(r.SessionIDsOf(self, Page{Prefix: prefix, Limit: 1})) > 0) {
+			if !r.IsValid(self) || w.HasApp(prefix) {
+				continue
+			}
+			isExpected := isActive(w) && present.HasApp(prefix)
+			if isExpected || len(r.SessionIDsOf(self, Page{Prefix: prefix, Limit: 1})) > 0 {
 				missing[w.GetId()] = append(missing[w.GetId()], prefix)
 			}
 		}

@@ -258,7 +258,8 @@ func (c Cells) IsEmpty() bool {
 // of messages, nor in a handoff of sessions.
 func (c Cells) hasReleased(other *wire.CellRecord) bool {
 	outgoing := c.Own().GetOutgoing()
-	return other.GetRetired() && len(c.Link(other.GetId()).GetBatch()) == 0 && (outgoing == nil || outgoing.GetTarget() != other.GetId())
+	isTarget := outgoing != nil && outgoing.GetTarget() == other.GetId()
+	return other.GetRetired() && len(c.Link(other.GetId()).GetBatch()) == 0 && !isTarget
 }
 
 // CanRemove reports whether a cell can be removed from the cluster: it has retired, and no cell that may have sent it

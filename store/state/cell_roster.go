@@ -201,9 +201,15 @@ func IsValidHandoff(h *wire.Handoff) bool {
 func IsValidRecord(r *wire.CellRecord) bool {
 	settings := r.GetSettings()
 	isInvalid := func(run *wire.SlotRange) bool { return !isValidRun(run.GetFirst(), run.GetCount()) }
-	return !slices.ContainsFunc(slices.Concat(r.GetSlots(), r.GetGiven()), isInvalid) &&
-		(r.GetOutgoing() == nil || IsValidHandoff(r.GetOutgoing())) &&
-		(r.GetIncoming() == nil || IsValidHandoff(r.GetIncoming())) &&
-		(settings == nil || IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) && IsValidTrust(settings.GetTrust()) &&
-			settings.GetRedisBudget() != 0 && settings.GetDiskBudget() != 0)
+	isBadHandoff := func(h *wire.Handoff) bool { return h != nil && !IsValidHandoff(h) }
+	switch {
+	case slices.ContainsFunc(slices.Concat(r.GetSlots(), r.GetGiven()), isInvalid):
+		return false
+	case isBadHandoff(r.GetOutgoing()), isBadHandoff(r.GetIncoming()):
+		return false
+	case settings == nil:
+		return true
+	}
+	hasBudgets := settings.GetRedisBudget() != 0 && settings.GetDiskBudget() != 0
+	return hasBudgets && IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) && IsValidTrust(settings.GetTrust())
 }

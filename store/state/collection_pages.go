@@ -55,7 +55,8 @@ func selectItems(l *wire.Collection, from Ordered, r *wire.Read) iter.Seq2[strin
 				start = max(start, wire.ListKey(l.First()))
 			}
 			for key, value := range from.Keys(start) {
-				if !strings.HasPrefix(key, r.GetPrefix()) || r.GetBefore() != "" && key >= r.GetBefore() || !yield(key, value) {
+				isPastEnd := r.GetBefore() != "" && key >= r.GetBefore()
+				if !strings.HasPrefix(key, r.GetPrefix()) || isPastEnd || !yield(key, value) {
 					return
 				}
 			}

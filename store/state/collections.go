@@ -61,7 +61,9 @@ func (s *Session) findCollection(name string) (int, bool) {
 
 func (s *Session) hasValidCollections() bool {
 	for i, l := range s.collections {
-		if !wire.IsCollectionName(l.name) || i > 0 && l.name <= s.collections[i-1].name || l.isList && l.count > l.last {
+		isOutOfOrder := i > 0 && l.name <= s.collections[i-1].name
+		hasTooManyItems := l.isList && l.count > l.last
+		if !wire.IsCollectionName(l.name) || isOutOfOrder || hasTooManyItems {
 			return false
 		}
 	}

@@ -96,7 +96,11 @@ func MergeTagPages(pages []TagPage, limit int) (merged TagPage) {
 func (v View) ListByTag(q TagQuery) TagPage {
 	var pages []TagPage
 	for _, isOpeners := range []bool{true, false} {
-		if isOpeners && q.Own || !isOpeners && q.Others {
+		isWanted := q.Others
+		if isOpeners {
+			isWanted = q.Own
+		}
+		if isWanted {
 			tagRange := appendTagRange(nil, q.Tag, wire.TypePrefix(q.Prefix), isOpeners)
 			pages = append(pages, q.collect(v.presentWithTag(tagRange, q.start())), q.collect(v.departedWithTag(tagRange, q.start())))
 		}
@@ -187,6 +191,7 @@ func (v View) headerOfTagged(t Tagged, q *TagQuery) (s *Session, isRevoked bool)
 	}
 	revocations = append(revocations, revocationOf(v.tables, t.ID, ""), revocationOf(v.tables, t.ID, q.User))
 	return s, slices.ContainsFunc(revocations, func(r *wire.Revocation) bool {
-		return r != nil && (r.Identity == "" || r.Identity == q.User) && q.IssuedUS <= r.IssuedUs
+		coversUser := r.GetIdentity() == "" || r.GetIdentity() == q.User
+		return r != nil && coversUser && q.IssuedUS <= r.IssuedUs
 	})
 }

@@ -91,8 +91,12 @@ func (r *Reader) paidSessions(identity, after string, limit int) (ids []string) 
 // CanPay reports whether a caller pays for what it adds to a session, instead of the opener. An anonymous caller does
 // so only if addresses have a quota, and no user has opened the session.
 func (r *Reader) CanPay(s *Session, c wire.CallerKey) bool {
-	hasQuota := c.Kind == wire.CallerUser || c.Kind == wire.CallerAddress && s.Identity == "" && r.cluster.GetAddressQuota() != nil
-	return hasQuota && c != s.Opener() && (s.payers < payersMax || r.findPayment(s, c).exists())
+	isPayingAddress := c.Kind == wire.CallerAddress && s.Identity == "" && r.cluster.GetAddressQuota() != nil
+	hasQuota := c.Kind == wire.CallerUser || isPayingAddress
+	if !hasQuota || c == s.Opener() {
+		return false
+	}
+	return s.payers < payersMax || r.findPayment(s, c).exists()
 }
 
 // ImposedBytes returns what a guest pays in a session beyond Usage.OwnBytes. For the zero key it returns the stored bytes

@@ -191,7 +191,8 @@ func (s *Session) isValid() bool {
 	exclusive := int64(0)
 	for i, a := range s.Attachments {
 		w := s.Window(a.Client)
-		if w == nil || a.Number > s.AttachHigh || i > 0 && a.Number <= s.Attachments[i-1].Number {
+		isOutOfOrder := i > 0 && a.Number <= s.Attachments[i-1].Number
+		if w == nil || a.Number > s.AttachHigh || isOutOfOrder {
 			return false
 		}
 		exclusive += one(s.IsExclusive(w))

@@ -23,7 +23,8 @@ func (r *Reader) isLost(o Owner) bool { return !o.isNobody() && !r.IsValid(o) }
 // idleSince, and have no client, no migration, and no work that is due by the log time untilUS. It must also have no
 // running task, because only an owner notices if the task's node is lost. The caller must check for waiting messages.
 func (s *Session) MaySleep(idleSince, untilUS uint64) bool {
-	return s.Change <= idleSince && !s.HasAttachedClient() && s.Migration == 0 && s.attempts == 0 && (s.DueUS() == 0 || s.DueUS() > untilUS)
+	hasDueWork := s.DueUS() != 0 && s.DueUS() <= untilUS
+	return s.Change <= idleSince && !s.HasAttachedClient() && s.Migration == 0 && s.attempts == 0 && !hasDueWork
 }
 
 // PutToSleep takes an idle session from its owner, and leaves it without one. That ends the epoch, but s.Epoch keeps

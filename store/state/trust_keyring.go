@@ -71,8 +71,10 @@ func IsValidKeyring(keys []*wire.KeyGeneration) bool {
 		if g.GetGeneration() == 0 {
 			size = 0
 		}
-		if len(g.GetRoot()) != size || g.GetKinds() == 0 || g.GetKinds()&^wire.KeyKindsAll != 0 ||
-			i > 0 && g.GetGeneration() <= keys[i-1].GetGeneration() || IsNewestGeneration(keys, i) != (g.GetReplacedUs() == 0) {
+		hasKnownKinds := g.GetKinds() != 0 && g.GetKinds()&^wire.KeyKindsAll == 0
+		isOutOfOrder := i > 0 && g.GetGeneration() <= keys[i-1].GetGeneration()
+		isWronglyMarked := IsNewestGeneration(keys, i) != (g.GetReplacedUs() == 0)
+		if len(g.GetRoot()) != size || !hasKnownKinds || isOutOfOrder || isWronglyMarked {
 			return false
 		}
 	}

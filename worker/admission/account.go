@@ -47,8 +47,11 @@ func (a *account) recordUse(who *Credentials, now time.Duration) {
 // isIdle reports whether a new account would do as well. Credentials from an issuer whose clock is ahead are remembered
 // until a revocation by this node's clock covers them.
 func (a *account) isIdle(now time.Duration, wallUS int64) bool {
-	return a.callers == 0 && a.issuedUS <= wallUS && (len(a.uses) == 0 || now-a.uses[len(a.uses)-1].at > listedFor) &&
-		(a.limiter == nil || a.limiter.work.isPaid(now) && a.limiter.alarms.isPaid(now))
+	isListed := len(a.uses) > 0 && now-a.uses[len(a.uses)-1].at <= listedFor
+	if a.callers != 0 || a.issuedUS > wallUS || isListed {
+		return false
+	}
+	return a.limiter == nil || (a.limiter.work.isPaid(now) && a.limiter.alarms.isPaid(now))
 }
 
 // Listed is a caller that does not attach.
@@ -72,7 +75,8 @@ func (g *CallerGate) List(session, identity string) (list []Listed, issuedUS int
 			}
 		}
 		for _, u := range a.uses {
-			if now-u.at <= listedFor && !lasts[u.Session] && (session == "" || u.Session == session) {
+			isSelected := session == "" || u.Session == session
+			if isSelected && now-u.at <= listedFor && !lasts[u.Session] {
 				list = append(list, Listed{u.Credentials, max(now-u.at, 1)})
 			}
 		}

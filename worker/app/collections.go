@@ -44,7 +44,10 @@ func (t *target) itemKey() string {
 }
 
 func (t *target) check() error {
-	if (t.List == "") == (t.Map == "") || t.Number != nil && t.List == "" || t.Key != nil && t.Map == "" {
+	isList, isMap := t.List != "", t.Map != ""
+	hasStrayNumber := t.Number != nil && !isList
+	hasStrayKey := t.Key != nil && !isMap
+	if isList == isMap || hasStrayNumber || hasStrayKey {
 		return wire.Errorf(
 			wire.Code_BAD_REQUEST,
 			"an edit or a read names a list, whose items have numbers, or a map, whose items have keys",

@@ -104,7 +104,9 @@ type exchange struct {
 // memory.
 func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
 	c.mu.Lock()
-	if c.leaving.Load() && (r.Type != "run" || c.rooms[r.Session] == nil) || c.ctx.Err() != nil {
+	isRunOfHostedRoom := r.Type == "run" && c.rooms[r.Session] != nil
+	isAccepted := !c.leaving.Load() || isRunOfHostedRoom
+	if !isAccepted || c.ctx.Err() != nil {
 		c.mu.Unlock()
 		return nil, nil
 	}

@@ -28,8 +28,11 @@ func (r Router) AppHooks(session string) (h handler.AppHooks) {
 	isServed := false
 	version, versionsDiffer := r.Pool.hooksVersion(session)
 	for _, c := range r.Pool.connections() {
-		if t := c.types[typ]; t != nil && strings.HasPrefix(session, c.prefix) && !c.leaving.Load() &&
-			(!versionsDiffer || t.StateVersion == version) {
+		t := c.types[typ]
+		if t == nil || !strings.HasPrefix(session, c.prefix) || c.leaving.Load() {
+			continue
+		}
+		if !versionsDiffer || t.StateVersion == version {
 			h.Join = h.Join || t.OnJoin
 			h.Leave = h.Leave || t.OnLeave
 			h.Expiry = h.Expiry || t.OnExpiry
@@ -72,7 +75,9 @@ func (r *run) awaitsJoin(app choice) bool {
 	}
 	typ, _ := typeOf(r.req.Session)
 	t := app.conn.types[typ]
-	return (t.OnJoin || t.OnLeave && !r.req.isViaNode) && !r.tx.CallerHasJoined()
+	willLeave := t.OnLeave && !r.req.isViaNode
+	mustJoin := t.OnJoin || willLeave
+	return mustJoin && !r.tx.CallerHasJoined()
 }
 
 // expiryPrefixesOf returns the prefixes of the session ids for which at least one of the apps has an expiry hook.

@@ -105,7 +105,9 @@ func (h *hosting) serve() bool {
 	defer func() { <-h.serving }()
 	h.handover.complete()
 	app, err := h.pool.choose(h.room.Session, kindRoom, "")
-	if next := h.handover.nextHost(); err != nil || h.isSuspended.Load() || next != nil && next != app.conn {
+	next := h.handover.nextHost()
+	awaitsOtherApp := next != nil && next != app.conn
+	if err != nil || h.isSuspended.Load() || awaitsOtherApp {
 		return false
 	}
 	ctx, cancel := context.WithCancel(app.conn.ctx)

@@ -377,7 +377,8 @@ func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best 
 	for _, c := range p.connections() {
 		t := c.typeServing(typ, session)
 		hosts := t != nil && t.Room && kind != kindRoom && kind != kindTask && c.hosts(session)
-		if t == nil || c.leaving.Load() && !hosts || c.ctx.Err() != nil {
+		takesRequest := hosts || !c.leaving.Load()
+		if t == nil || !takesRequest || c.ctx.Err() != nil {
 			continue
 		}
 		h, found, ok := t.find(kind, name)

@@ -70,7 +70,8 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	losses.TaskLosses = a.Steps.Current().Losses // each step has its own
 	// The app counts as lost if its connection has ended, or if it did not answer pings when the attempt's context
 	// ended.
-	switch isLost := err == errAppLost || a.Err() != nil && err != nil && app.conn.pulse.isSilent(); {
+	wasSilent := a.Err() != nil && err != nil && app.conn.pulse.isSilent()
+	switch isLost := err == errAppLost || wasSilent; {
 	case err == errBusy, isLost && req.Isolate && !x.started.Load():
 		return nil, task.PostponedError{After: busyRetry + rand.N(busyRetry)}
 	case err == errOtherVersion: // no fault of the task

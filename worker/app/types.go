@@ -44,7 +44,9 @@ func (r Router) TypeOf(session string) handler.SessionType {
 		}
 		result.IsKnown = true
 		result.TTL = max(result.TTL, time.Duration(t.TTL))
-		result.OnCreate = result.OnCreate || t.OnCreate && (!versionsDiffer || t.StateVersion == version)
+		if !versionsDiffer || t.StateVersion == version {
+			result.OnCreate = result.OnCreate || t.OnCreate
+		}
 	}
 	result.OfApp = result.IsKnown || r.isServedByApps(session)
 	return result

@@ -150,7 +150,11 @@ func (r *run) needsMigration(stored, ofApp uint32) bool {
 	if r.req.Kind == kindMigrate || r.req.Kind == kindCreate {
 		return false
 	}
-	return r.view.IsNew() || stored < ofApp && (r.tx != nil || hasAppData(r.view))
+	if r.view.IsNew() {
+		return true
+	}
+	isWrite := r.tx != nil
+	return stored < ofApp && (isWrite || hasAppData(r.view))
 }
 
 // migrate brings a session to the state version of the apps that serve it. It runs the app's migration hook if the

@@ -233,8 +233,10 @@ func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) 
 	}
 	return c.retry(ctx, session, func(ctx context.Context) error {
 		loc, err := c.cfg.Router.FindInLog(ctx, session)
+		isReplaced := err == nil && !loc.Life().IsSameSession(life)
+		hasEnded := isGone(err) || isReplaced
 		switch {
-		case life != wire.Life{} && (isGone(err) || err == nil && !loc.Life().IsSameSession(life)):
+		case life != wire.Life{} && hasEnded:
 			return nil
 		case err != nil:
 			return err

@@ -18,8 +18,20 @@ type AppHooks struct {
 // Takes reports whether the hook for an event of the given origin belongs to an app instead of the node. It also
 // returns true while the session's app is disconnected, because the event must then wait for the app.
 func (h AppHooks) Takes(o Origin) bool {
-	return h.Away || o == FromJoin && h.Join || o == FromLeave && h.Leave || o == FromExpiry && h.Expiry ||
-		o == FromUndeliverable && h.Failure
+	if h.Away {
+		return true
+	}
+	switch o {
+	case FromJoin:
+		return h.Join
+	case FromLeave:
+		return h.Leave
+	case FromExpiry:
+		return h.Expiry
+	case FromUndeliverable:
+		return h.Failure
+	}
+	return false
 }
 
 // AppHooks returns the hooks that the connected apps have for a session. It calls the method AppHooks of the wrapped

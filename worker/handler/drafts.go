@@ -72,7 +72,8 @@ func (d *drafts) describeAll(base State) (all []*wire.Collection) {
 // hidesCommitted reports whether an uncommitted change has cleared or created the collection, so that none of its
 // committed items is visible.
 func (d *drafts) hidesCommitted(name string) bool {
-	return d.kept[name] != nil && d.kept[name].cleared || d.own[name] != nil && d.own[name].cleared
+	isCleared := func(dr *draft) bool { return dr != nil && dr.cleared }
+	return isCleared(d.kept[name]) || isCleared(d.own[name])
 }
 
 // over returns a view of a collection's items in which the uncommitted changes lie on top of the given committed items.

@@ -89,7 +89,7 @@ func (o Options) check() error {
 			wire.IdentityBytesMax,
 			wire.SessionIDBytesMax,
 		)
-	case o.OpenedBy != "" && (!wire.IsUserTag(o.Tag) || o.OpenedBy != openedByUser && o.OpenedBy != openedByOthers):
+	case o.OpenedBy != "" && !o.hasValidOpenedBy():
 		return wire.Errorf(wire.Code_BAD_REQUEST, `"opened by" is %q or %q, and needs a tag such as user:ada`, openedByUser, openedByOthers)
 	case o.Tag != "" && o.Identity != "":
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a list has either a tag or an identity")
@@ -97,6 +97,11 @@ func (o Options) check() error {
 		return wire.Errorf(wire.Code_BAD_REQUEST, `the list of a tag has the sessions of one type: give a prefix such as "chat:"`)
 	}
 	return nil
+}
+
+func (o Options) hasValidOpenedBy() bool {
+	isKnown := o.OpenedBy == openedByUser || o.OpenedBy == openedByOthers
+	return isKnown && wire.IsUserTag(o.Tag)
 }
 
 func (o Options) tagQuery() (state.TagQuery, error) {

@@ -216,7 +216,8 @@ func (r *Room) frameFor(p *Peer, knowsAllPresence bool) *wire.Signals {
 	// A client does not get its own signals. An entry without a name is a change of presence; a client that is behind
 	// gets the present values below instead, and from the queue only the removals.
 	for _, e := range entries[first:] {
-		if e.Tab != p.tab.ID && p.tab.Receives(e.To) && (e.Name != "" || !to.isBehind || len(e.Payload) == 0) {
+		isSentBelow := to.isBehind && e.Name == "" && len(e.Payload) > 0
+		if e.Tab != p.tab.ID && p.tab.Receives(e.To) && !isSentBelow {
 			signals = append(signals, e.Signal)
 		}
 	}

@@ -79,7 +79,8 @@ func (s *Steps) planEnd(err error) (*wire.TaskReport, error) {
 	case held:
 		return s.planHold(reason.reason, err)
 	}
-	if err == nil || isPostponed(err) || !s.isWorkflow() && !hasCode(err, wire.Code_STEP_MISUSE) {
+	failsAsPlainTask := err != nil && !s.isWorkflow() && !hasCode(err, wire.Code_STEP_MISUSE)
+	if err == nil || isPostponed(err) || failsAsPlainTask {
 		report := planRetry(&s.info, err)
 		if len(s.running) > 0 {
 			report.Steps = s.describePending(err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -61,7 +62,7 @@ func (a *Attempt) SendToStream(id string, message wire.StreamPiece, checkpoint [
 }
 
 func isHex(text string) bool {
-	return !slices.ContainsFunc([]byte(text), func(c byte) bool { return (c < '0' || c > '9') && (c < 'a' || c > 'f') })
+	return strings.TrimLeft(text, "0123456789abcdef") == ""
 }
 
 // awaitReader returns when a stream's backlog has fallen to wire.StreamBacklogHigh, or the stream has closed. It polls

@@ -87,7 +87,8 @@ func (ws *watcher) check(w *watch) {
 	ws.cfg.View(func(st *state.Reader) {
 		_, isHere = st.Cells().CellOf(w.Session)
 		isWanted := st.IsCurrentAttempt(w.Session, w.Ref) && !st.Header(w.Session).Closing
-		hasEnded = st.Index() >= w.Index && (isHere && !isWanted || !st.IsValidOwner(w.Runner))
+		isCutOff := isHere && !isWanted
+		hasEnded = st.Index() >= w.Index && (isCutOff || !st.IsValidOwner(w.Runner))
 	})
 	if !isHere && !hasEnded {
 		hasEnded = ws.cfg.HasEnded(w.ctx, w.Session, w.Epoch, w.Ref)

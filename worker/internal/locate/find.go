@@ -102,8 +102,10 @@ func (r *Router) AwaitOwnerLoss(ctx context.Context, session string, loc *wire.L
 	for {
 		changed := r.cfg.Changed()
 		now := r.LocalLocation(session)
-		if now.GetEpoch() > loc.GetEpoch() || now.GetEpoch() == loc.GetEpoch() && !now.GetValid() ||
-			now.GetGone() == wire.Code_OTHER_CELL && r.hasEnded(loc.GetOwner()) {
+		isReplaced := now.GetEpoch() > loc.GetEpoch()
+		isFenced := now.GetEpoch() == loc.GetEpoch() && !now.GetValid()
+		hasEndedInOtherCell := now.GetGone() == wire.Code_OTHER_CELL && r.hasEnded(loc.GetOwner())
+		if isReplaced || isFenced || hasEndedInOtherCell {
 			return
 		}
 		select {

@@ -83,8 +83,9 @@ func (r *Router) isRevoked(o *wire.OpenSession) (revoked bool) {
 		revoked = st.Revoked(o.GetSession(), o.GetIdentity(), o.GetIssuedUs())
 		if revoked {
 			s := st.Header(o.GetSession())
-			revoked = s == nil && st.MissingSessionCode(o.GetSession()) != wire.Code_OTHER_CELL ||
-				s != nil && !bytes.Equal(s.Nonce, o.GetNonce())
+			isInOtherCell := s == nil && st.MissingSessionCode(o.GetSession()) == wire.Code_OTHER_CELL
+			isRepeat := s != nil && bytes.Equal(s.Nonce, o.GetNonce())
+			revoked = !isInOtherCell && !isRepeat
 		}
 	})
 	return revoked

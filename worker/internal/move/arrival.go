@@ -133,9 +133,10 @@ func (t *Target) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, 
 func (t *Target) findOrCreateArrival(in *incoming, req *wire.TransferReq) (*arrival, error) {
 	old := in.arrival
 	switch {
-	case old != nil && req.GetCapture() == old.capture:
+	case old == nil:
+	case req.GetCapture() == old.capture:
 		return old, nil
-	case old != nil && (req.GetCapture() < old.capture || old.in == nil && !old.hasOutcome()):
+	case req.GetCapture() < old.capture, old.awaitsOutcome():
 		return nil, wire.Errorf(wire.Code_RETRY, "another capture of the session is being taken")
 	}
 	t.releaseArrivalBytes(in)
@@ -237,3 +238,6 @@ func (t *Target) awaitSealKey(ctx context.Context, generation uint64) (migrate.S
 		}
 	}
 }
+
+// awaitsOutcome reports whether the snapshot is complete, and its pivot has no outcome yet.
+func (a *arrival) awaitsOutcome() bool { return a.in == nil && !a.hasOutcome() }

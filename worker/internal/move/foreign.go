@@ -67,8 +67,9 @@ func (f foreignMove) export(pivot *wire.CommitPivot) (*wire.ExportResp, error) {
 	began := t.cfg.Clock.Now()
 	for pause := exportRetryMin; ; pause = min(2*pause, resumePause) {
 		resp, err := t.cfg.SourceCells.Export(ctx, f.cell, pivot)
-		again := err != nil && wire.CodeOf(err).Retryable() ||
-			resp.GetResult().GetCode() == wire.Code_RETRY && t.cfg.Clock.Now()-began < exportRefusalMax
+		isRetryable := err != nil && wire.CodeOf(err).Retryable()
+		isRefusedBriefly := resp.GetResult().GetCode() == wire.Code_RETRY && t.cfg.Clock.Now()-began < exportRefusalMax
+		again := isRetryable || isRefusedBriefly
 		if !again || env.Sleep(ctx, t.cfg.Clock, pause) != nil {
 			return resp, err
 		}

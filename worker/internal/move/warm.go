@@ -209,7 +209,8 @@ func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 	for {
 		changed := in.nextChange()
 		clients, all := in.listWarmClients(req.GetClients())
-		if all || in.isClosed() || late.Load() && in.isAnyClientWarm(req.GetClients()) {
+		someSuffice := late.Load() && in.isAnyClientWarm(req.GetClients())
+		if all || someSuffice || in.isClosed() {
 			return &wire.WarmResp{Clients: clients}, nil
 		}
 		select {

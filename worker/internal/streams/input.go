@@ -85,7 +85,8 @@ func (s *stream) queueMessage(m message) error {
 // dropTakenMessages frees the messages that have taken effect, or never will because the stream has closed.
 func (s *stream) dropTakenMessages() {
 	f := s.follower
-	for f != nil && len(f.inbox) > 0 && (f.inbox[0].number <= s.record.GetTaken() || s.record.GetEnd() != nil) {
+	isSettled := func(m *message) bool { return m.number <= s.record.GetTaken() || s.record.GetEnd() != nil }
+	for f != nil && len(f.inbox) > 0 && isSettled(&f.inbox[0]) {
 		cost := f.inbox[0].piece.Cost()
 		f.inboxCost -= cost
 		f.conn.CountMemory(-cost)

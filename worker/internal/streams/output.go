@@ -37,7 +37,12 @@ func (t *Table) Deliver(read Pieces) (isIncomplete bool) {
 // because its state may be older than what the client has seen.
 func (t *Table) hasOutput(s *stream) bool {
 	f := s.follower
-	return f != nil && s.release == nil && (f.toldTaken < s.record.GetTaken() || t.maySendPieces(s) || s.isAtEnd() && !f.toldEnd)
+	if f == nil || s.release != nil {
+		return false
+	}
+	owesAck := f.toldTaken < s.record.GetTaken()
+	owesEnd := s.isAtEnd() && !f.toldEnd
+	return owesAck || owesEnd || t.maySendPieces(s)
 }
 
 func (t *Table) maySendPieces(s *stream) bool {
