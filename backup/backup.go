@@ -1,6 +1,6 @@
 // Package backup encrypts and stores the backups that a cluster writes; see
 // server.Backups. [Folder] stores them in a directory. The subpackage s3 stores them in a bucket,
-// and is separate so that only the programs that need it link an S3 client.
+// and is separate so that only the programs that need it link an S3 client. The package is not a stable API.
 package backup
 
 import (

@@ -1,6 +1,6 @@
 // Package cells connects a cell to the other cells of its cluster: it sends them requests, exchanges
 // roster records, hands off slots, and carries messages between sessions. DESIGN.md describes the protocol, and
-// package store has its rules.
+// package store has its rules. The package is not a stable API.
 package cells
 
 import (

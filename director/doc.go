@@ -1,5 +1,5 @@
 // Package director runs on the leader. It moves sessions, runs drains and rebalances,
-// fences dead workers, gives their sessions new owners, and removes expired sessions.
+// fences dead workers, gives their sessions new owners, and removes expired sessions. The package is not a stable API.
 //
 // The director has no state that must outlive it. If it dies, its migrations remain
 // begun or pivoted in the replicated tables, and the next director aborts the former

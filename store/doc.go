@@ -6,6 +6,17 @@
 // of these would let replicas differ. It does not decode entries or write files (package fsm does). It does not choose
 // owners; it only refuses commands that break the rules.
 //
-// A command is a function over a [state.Tx], declared with its properties; see command.go. Each other file has one
-// family of commands. Package state has the tables and their queries, and package table keeps them on an engine.
+// A command is a function over a [state.Tx], declared with its properties. Package state has the tables and their
+// queries, and package table keeps them on an engine. These files are the core, in reading order:
+//
+//   - store.go, command.go: how an entry is applied, and how a command is declared
+//   - worker.go: incarnations and fences
+//   - open.go, session.go, close.go: a session's life, and the check of its owner
+//   - attach.go: the clients of a session
+//   - write.go, call.go: the effects of a handler, applied once
+//   - migration.go: the commands of a move
+//   - inherit.go: new owners after a crash
+//   - ttl.go, sleep.go: idle sessions
+//
+// The names of a feature's files begin with the feature, such as access, backup, cell, message, quota, redis or trust.
 package store

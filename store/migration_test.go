@@ -309,7 +309,10 @@ func TestMigrationEvents(t *testing.T) {
 		t.Fatalf("events %v", h.events)
 	}
 	h.ok(h.pivotCmd(m))
-	want = []state.Event{{Kind: state.EventSession, Session: "s", Worker: "w2"}, {Kind: state.EventMigration, Session: "s", Worker: "w2", Migration: m.Id}}
+	want = []state.Event{
+		{Kind: state.EventSession, Session: "s", Worker: "w2"},
+		{Kind: state.EventMigration, Session: "s", Worker: "w2", Migration: m.Id},
+	}
 	if fmt.Sprint(h.events) != fmt.Sprint(want) {
 		t.Fatalf("events %v", h.events)
 	}

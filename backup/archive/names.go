@@ -1,5 +1,5 @@
 // Package archive reads a cluster's continuous backup: it names its files, finds the moments that can be restored, and
-// replays them. DESIGN.md has the rules. Package archiver writes the files.
+// replays them. DESIGN.md has the rules. Package archiver writes the files. The package is not a stable API.
 //
 // It runs in the operator's command wherever it reads a file's content, so no node sees a private key.
 package archive

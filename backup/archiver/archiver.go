@@ -1,5 +1,6 @@
 // Package archiver writes a cell's continuous backup, as the replicated policy says. The leader ships the applied log in
-// segments, writes bases and deletes expired files. Every node checks that it could do the same.
+// segments, writes bases and deletes expired files. Every node checks that it could do the same. The package is not a
+// stable API.
 //
 // It decides no rule of the chain: package archive and store/backup_archive.go do. See backup/archive/DESIGN.md.
 package archiver

@@ -1,5 +1,5 @@
 // Package restore reads sessions from a backup or from JSON, and restores them into a running cluster or exports them as
-// JSON. It runs in the operator's command, so no node sees a backup's private key.
+// JSON. It runs in the operator's command, so no node sees a backup's private key. The package is not a stable API.
 //
 // It decides no rule of a restore: store/backup_restore.go does.
 package restore

@@ -3,6 +3,8 @@
 //	bucket, err := s3.New("s3://backups/shop", "")
 //	…
 //	config.Backups = &server.Backups{To: bucket}
+//
+// The package is not a stable API.
 package s3
 
 import (

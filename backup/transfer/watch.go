@@ -1,5 +1,5 @@
 // Package transfer judges the requests to a backup's target by their progress. A request may take any time while its
-// bytes move, and is retried or given up when they stop.
+// bytes move, and is retried or given up when they stop. The package is not a stable API.
 //
 // Code that moves bytes calls [Progress] with its context. [Retry] repeats one request, [Download] resumes a read at its
 // offset, and [Run] bounds work that may block in a system call. The package knows neither buckets nor directories.

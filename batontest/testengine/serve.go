@@ -1,6 +1,6 @@
 // Package testengine is the command "baton test-engine", which the test kits of TypeScript and Python drive. It runs the
 // real worker, director and state machine in memory and in virtual time, so that a kit needs no rule of the nodes.
-// DESIGN.md describes the protocol, and how time passes.
+// DESIGN.md describes the protocol, and how time passes. The package is not a stable API.
 package testengine
 
 import (

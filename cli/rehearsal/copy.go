@@ -1,4 +1,5 @@
-// Package rehearsal runs a temporary copy of a cluster in this process, to show that a backup can be restored.
+// Package rehearsal runs a temporary copy of a cluster in this process, to show that a backup can be restored. The
+// package is not a stable API.
 //
 // The copy has its original's tokens, policy and pending work, so it must have no effect outside of its directory:
 //

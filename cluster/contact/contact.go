@@ -1,4 +1,5 @@
-// Package contact finds out whether a server takes part in the log promptly, and in both directions (P11).
+// Package contact finds out whether a server takes part in the log promptly, and in both directions (P11). The package
+// is not a stable API.
 //
 // Raft only needs the leader's connections to its followers. A worker also needs its own connection to the leader, for
 // its proposals. A firewall can block either without the other, and neither Raft nor a lease notices: heartbeats show

@@ -1,6 +1,7 @@
 // Package keyread serves linearizable reads of the keyspace: the keys of Redis clients, which belong to no session and
 // have no owner. It batches this node's queries, sends them to the leader of the Raft group, and answers them there. It
 // does not apply writes (package keyspace does), but it delays a read until the pending writes of its keys have ended.
+// The package is not a stable API.
 package keyread
 
 import (

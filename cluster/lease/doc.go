@@ -1,7 +1,7 @@
 // Package lease computes when a worker may serve reads from memory and when it may be
 // fenced. It implements rules L1 to L7 of DESIGN.md, which also shows why they suffice.
 // It is pure: no goroutine, no clock, no randomness, no IO, and no output that depends
-// on a map's order. Callers supply the time and do the locking.
+// on a map's order. Callers supply the time and do the locking. The package is not a stable API.
 //
 // The parts interact only through messages:
 //

@@ -1,5 +1,5 @@
 // Package roster looks up the nodes of the cluster in the replicated state, and sends a
-// request to several of them at once.
+// request to several of them at once. The package is not a stable API.
 package roster
 
 import (

@@ -1,5 +1,5 @@
 // Package statedb opens the database of the replicated state in a data directory. A running node, a repair and an
-// offline recovery all open it in this way.
+// offline recovery all open it in this way. The package is not a stable API.
 package statedb
 
 import (

@@ -1,6 +1,6 @@
 // Package httpapi serves sessions over HTTP and JSON on a node's web port: open, call, query, close,
 // the built-in key-value methods, and pushes as server-sent events. openapi.json is its contract, and
-// docs/reference/http.md its guide.
+// docs/reference/http.md its guide. The package is not a stable API.
 //
 // Requests reach a session's owner through package backend. Pushes come from the history in the
 // node's own state machine, so a stream does not depend on the owner. For a session of another cell, the

@@ -1,6 +1,6 @@
 // Package redis serves clients that speak the Redis protocol, as session middleware
 // does: RESP2 and RESP3, and the commands that a session store needs. The keys are in
-// the cluster's replicated key space, so any node serves any key. See DESIGN.md.
+// the cluster's replicated key space, so any node serves any key. See DESIGN.md. The package is not a stable API.
 package redis
 
 import (

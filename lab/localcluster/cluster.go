@@ -1,5 +1,5 @@
 // Package localcluster runs three real nodes on this machine, each in its own
-// process, and shows them on a web page.
+// process, and shows them on a web page. The package is not a stable API.
 package localcluster
 
 import (

@@ -1,6 +1,6 @@
 // Package memcluster runs the real workers, director and state machine of a cluster in one process, over a log and a
 // network in memory. It must run in a bubble of testing/synctest. Packages batontest and testengine build the test kits
-// on it.
+// on it. The package is not a stable API.
 package memcluster
 
 import (

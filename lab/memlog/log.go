@@ -1,6 +1,6 @@
 // Package memlog is a replicated log in memory, for tests. It stands in for Raft: the leader applies each
 // entry to a real store and returns the results to the proposer, and each node reads its own [Replica],
-// which may lag behind. Faults delay, refuse, repeat or hold proposals.
+// which may lag behind. Faults delay, refuse, repeat or hold proposals. The package is not a stable API.
 //
 // It holds no elections and has no network; a test that models them passes a [Route]. Delays use package
 // time, so they are virtual in a bubble of testing/synctest.

@@ -1,6 +1,6 @@
 // Package mesh puts user-space proxies on every path between the processes
 // under test, so that each direction of each pair of hosts can be cut, delayed
-// or made lossy without root.
+// or made lossy without root. The package is not a stable API.
 //
 // A run owns one /24 of loopback. Host k of it has a real address, from which
 // it listens and dials, and every node has a second, public address, which it

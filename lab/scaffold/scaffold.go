@@ -1,4 +1,5 @@
-// Package scaffold writes the projects with which the tutorials begin: a chat room with a page and a test.
+// Package scaffold writes the projects with which the tutorials begin: a chat room with a page and a test. The package
+// is not a stable API.
 //
 // Baton's packages are in no registry, so a project has a copy of them. It names no path outside itself.
 package scaffold

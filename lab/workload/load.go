@@ -1,5 +1,5 @@
 // Package workload calls sessions while they are moved and their nodes are
-// stopped and killed, and checks each reply against the expected value.
+// stopped and killed, and checks each reply against the expected value. The package is not a stable API.
 package workload
 
 import (

@@ -1,5 +1,6 @@
 // Package channels carries many streams over one ordered stream of bytes: the WebSocket of a client, or a connection
 // between the management ports of two nodes. It has both ends of the protocol, and presents them to rpcnet like QUIC.
+// The package is not a stable API.
 //
 // The bytes are records. A record has its length, a kind, the number of a channel, and a payload; numbers have four
 // bytes, big-endian. Each channel is one stream, and only the end that has dialled, the client, opens channels.

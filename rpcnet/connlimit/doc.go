@@ -1,4 +1,4 @@
-// Package connlimit bounds what connections and active sessions make a node hold (P9).
+// Package connlimit bounds what connections and active sessions make a node hold (P9). The package is not a stable API.
 //
 // A [Budget] bounds the memory and the file descriptors of the ports for clients, which share it. The management port and
 // the HTTP port of monitoring each have a [Set] of their own, so that no flood of another port affects them.

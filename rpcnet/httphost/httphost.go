@@ -1,6 +1,6 @@
 // Package httphost checks the Host header of HTTP requests against DNS rebinding: a web page can
 // make its own name resolve to any address, and then read that address as if it were its own site.
-// The browser still sends the page's name as the host.
+// The browser still sends the page's name as the host. The package is not a stable API.
 package httphost
 
 import (

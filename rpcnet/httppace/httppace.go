@@ -1,4 +1,4 @@
-// Package httppace bounds the rate of HTTP requests that need no credentials.
+// Package httppace bounds the rate of HTTP requests that need no credentials. The package is not a stable API.
 package httppace
 
 import (

@@ -1,5 +1,5 @@
 // Package memnet connects clients and nodes within one process. It replaces UDP, QUIC and TLS with
-// buffers in memory: nothing is lost, delayed or authenticated.
+// buffers in memory: nothing is lost, delayed or authenticated. The package is not a stable API.
 package memnet
 
 import (

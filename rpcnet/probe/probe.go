@@ -1,5 +1,5 @@
 // Package probe tells a lost machine from a stalled process. A kernel accepts connections however slow the listening
-// process is, so a machine that responds to no dial is probably lost or cut off.
+// process is, so a machine that responds to no dial is probably lost or cut off. The package is not a stable API.
 //
 // A finding is a hint, never a proof: a firewall, a full accept backlog or a paused virtual machine is silent too. It
 // may only start a step that is safe for a live node, such as an election or a poll of the voters' promises.

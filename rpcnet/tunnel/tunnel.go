@@ -1,5 +1,5 @@
 // Package tunnel carries a relayed stream through the management port, for a node that cannot reach the user port of a
-// session's owner (P11).
+// session's owner (P11). The package is not a stable API.
 //
 // A tunnel is one channel of a connection that carries nothing else. The connection stays open, so it also works if a
 // firewall admits no new connections. If the two nodes cannot reach each other at all, a third node passes the bytes on.

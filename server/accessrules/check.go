@@ -1,4 +1,5 @@
-// Package accessrules checks and follows the access rules of a cluster: the settings for logins, web origins and trusted proxies.
+// Package accessrules checks and follows the access rules of a cluster: the settings for logins, web origins and trusted
+// proxies. The package is not a stable API.
 package accessrules
 
 import (

@@ -1,5 +1,6 @@
 // Package dashboard serves a web page that shows a cluster, and the JSON that the page polls. A node
-// serves it on its HTTP port to holders of a token, and `baton dashboard` serves it on loopback.
+// serves it on its HTTP port to holders of a token, and `baton dashboard` serves it on loopback. The package is not a
+// stable API.
 //
 // It is read-only by construction: it reaches the cluster only through [Source].
 package dashboard

@@ -1,7 +1,7 @@
 // Package incarnation manages the incarnations of a node's worker: it registers them in the
 // log, renews their lease, and replaces an incarnation that was fenced. It also keeps the
 // node's death notice current, verifies the notices of other nodes, and detects a second
-// process that runs on a copy of the data directory.
+// process that runs on a copy of the data directory. The package is not a stable API.
 //
 // It does not decide to fence a node: package director does.
 package incarnation

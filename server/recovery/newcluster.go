@@ -1,5 +1,6 @@
 // Package recovery has what happens to a node's files while no node runs on them: it obtains a new node's certificate,
-// keeps a node from founding a second cluster, replaces damaged files, and makes a new cluster from a survivor or a backup.
+// keeps a node from founding a second cluster, replaces damaged files, and makes a new cluster from a survivor or a
+// backup. The package is not a stable API.
 //
 // It never opens a node. Package server does that afterwards.
 package recovery

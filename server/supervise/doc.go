@@ -1,6 +1,6 @@
 // Package supervise runs a small process beside a node, its supervisor, which
 // reports to other nodes that the node's process has ended. They then need not
-// wait for its lease to expire. See DESIGN.md.
+// wait for its lease to expire. See DESIGN.md. The package is not a stable API.
 package supervise
 
 // Notice is the message that a supervisor sends when the process has ended,

@@ -211,5 +211,6 @@ func IsValidRecord(r *wire.CellRecord) bool {
 		return true
 	}
 	hasBudgets := settings.GetRedisBudget() != 0 && settings.GetDiskBudget() != 0
-	return hasBudgets && IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) && IsValidTrust(settings.GetTrust())
+	return hasBudgets && IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) &&
+		IsValidTrust(settings.GetTrust())
 }

@@ -9,6 +9,17 @@
 // [table.Space]). One space has its keys, replies, timers, members and owner history, one has its pushes, and each
 // collection has another. No command reads more of a session than it needs.
 //
+// These files are the core, in reading order:
+//
+//   - reader.go, tx.go: Reader and Tx
+//   - workers.go: the incarnations that may own sessions
+//   - sessions.go, keys.go: a session's header and its keys
+//   - replies.go, idempotency.go: what makes a request take effect once
+//   - migrations.go: the records of moves
+//   - snapshot.go: the whole state as a file
+//
+// The names of a feature's files begin with the feature, as in package store.
+//
 // A position is a command's place in the log as one number; see [CommandPosition]. Names that end in US hold
 // microseconds. ARCHITECTURE.md has the other terms.
 //

@@ -1,4 +1,5 @@
-// Package storetest has a second engine for the store, and a decoded copy of its tables. It is for tests only.
+// Package storetest has a second engine for the store, and a decoded copy of its tables. It is for tests only. The
+// package is not a stable API.
 package storetest
 
 import (

@@ -5,7 +5,7 @@ import (
 	"github.com/baton-cluster/baton/migrate"
 )
 
-// Source and target of a migration: package move, and package worker's freeze.go and pivot.go.
+// Source and target of a migration: package move, and package worker's move_freeze.go and move_pivot.go.
 
 const (
 	begun     = uint8(wire.Phase_PHASE_BEGUN)

@@ -5,19 +5,97 @@ import (
 	"go/parser"
 	"go/token"
 	"maps"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
+
+// layers lists the folders from the ground up. A package imports only from its own folder, and from those before it.
+var layers = []string{
+	"internal", "pki", "rpcnet", "internal/client", ".", "backend", "admin",
+	"store", "fsm", "membership", "migrate", "cluster", "cells", "director", "worker", "handlers",
+	"backup", "gateway", "server", "lab", "batontest", "cli", "cmd",
+}
+
+// upwardImports are the exceptions. The demo runs the handlers that users copy.
+var upwardImports = []string{"lab/demo imports cmd/node/chat"}
+
+// layerOf returns the index in layers of a package of this module, or -1.
+func layerOf(pkg string) int {
+	for i, folder := range slices.Backward(layers) {
+		if isWithin(pkg, folder) {
+			return i
+		}
+	}
+	return -1
+}
+
+func TestImportsRunDownwards(t *testing.T) {
+	var upward []string
+	hasPackage := map[int]bool{}
+	relative := strings.NewReplacer(module+"/", "./", module, ".")
+	for _, line := range goList(t, "-f", `{{.ImportPath}},{{join .Imports ","}}`, "./...") {
+		paths := strings.Split(relative.Replace(line), ",")
+		pkg := path.Clean(paths[0])
+		if isWithin(pkg, "test") || isWithin(pkg, "examples") {
+			continue
+		}
+		hasPackage[layerOf(pkg)] = true
+		if layerOf(pkg) < 0 {
+			t.Errorf("%s is in no layer", pkg)
+		}
+		for _, dep := range paths[1:] {
+			if isWithin(dep, ".") && layerOf(path.Clean(dep)) > layerOf(pkg) {
+				upward = append(upward, pkg+" imports "+path.Clean(dep))
+			}
+		}
+	}
+	if !slices.Equal(upward, upwardImports) {
+		t.Errorf("these imports run upwards: %q, want %q", upward, upwardImports)
+	}
+	for i, folder := range layers {
+		if !hasPackage[i] {
+			t.Errorf("the layer %s has no package", folder)
+		}
+	}
+}
+
+func TestCodeMapHasTheLayersInOrder(t *testing.T) {
+	_, rest, _ := strings.Cut(readText(t, os.DirFS(root), "ARCHITECTURE.md"), "\n## Code map\n")
+	for _, folder := range layers {
+		if strings.Contains(folder, "/") {
+			continue
+		}
+		var found bool
+		if _, rest, found = strings.Cut(rest, "\n| `"+folder+"`"); !found {
+			t.Fatalf("the code map of ARCHITECTURE.md has no row for %s, or has it too early", folder)
+		}
+	}
+}
+
+// checkHasPackage fails if no package lies within dir, because a rule about dir could then never fail.
+func checkHasPackage(t *testing.T, dir string) {
+	t.Helper()
+	for pkg := range importTable {
+		if isWithin(pkg, dir) {
+			return
+		}
+	}
+	t.Errorf("%s has no package", dir)
+}
 
 // isWithin reports whether pkg is the folder dir, or is below it.
 func isWithin(pkg, dir string) bool { return pkg == dir || strings.HasPrefix(pkg, dir+"/") }
 
 // listReachable returns the packages that importTable lets the packages within dir import, directly or not.
-func listReachable(dir string) []string {
+func listReachable(t *testing.T, dir string) []string {
+	checkHasPackage(t, dir)
 	reached := map[string]bool{}
 	var visit func(pkg string)
 	visit = func(pkg string) {
@@ -37,7 +115,8 @@ func listReachable(dir string) []string {
 }
 
 func TestClusterImportsNoGateway(t *testing.T) {
-	for _, dep := range listReachable("cluster") {
+	checkHasPackage(t, "gateway")
+	for _, dep := range listReachable(t, "cluster") {
 		if isWithin(dep, "gateway") {
 			t.Errorf("cluster may import %s: the gateways use the cluster, so move what both need to cluster", dep)
 		}
@@ -45,17 +124,45 @@ func TestClusterImportsNoGateway(t *testing.T) {
 }
 
 func TestMeasureImportsNoPartThatItCounts(t *testing.T) {
-	for _, dep := range listReachable("internal/measure") {
+	for _, dep := range listReachable(t, "internal/measure") {
 		if !isWithin(dep, "internal/measure") && dep != "internal/wire" {
-			t.Errorf("internal/measure may import %s: code that reads a part belongs in server/internal", dep)
+			t.Errorf("internal/measure may import %s: code that reads a part belongs in server/internal/monitor", dep)
 		}
 	}
 }
 
 func TestPartsOfANodeImportNoServer(t *testing.T) {
-	if slices.Contains(listReachable("server"), "server") {
-		t.Error("a part in server may import server: give it a Config instead")
+	if slices.Contains(listReachable(t, "server"), "server") {
+		t.Error("a package below server may import server: give it a Config instead")
 	}
+}
+
+// TestOtherPackagesSayThatTheyAreUnstable: any program can import a package outside internal, so its documentation must warn.
+func TestOtherPackagesSayThatTheyAreUnstable(t *testing.T) {
+	_, stable, _ := strings.Cut(readText(t, os.DirFS(root), "CONTRIBUTING.md"), "\n## Stable packages\n")
+	for pkg := range importTable {
+		isInternal := slices.Contains(strings.Split(pkg, "/"), "internal")
+		if pkg == "" || isInternal || isWithin(pkg, "cmd") || isWithin(pkg, "examples") {
+			continue
+		}
+		isListed := strings.Contains(stable, "`"+pkg+"`")
+		if warns := strings.Contains(readPackageDoc(t, pkg), "not a stable API"); warns == isListed {
+			t.Errorf(`%s must either be among the stable packages of CONTRIBUTING.md, or say "not a stable API"`, pkg)
+		}
+	}
+}
+
+// readPackageDoc returns the documentation of a package as one line.
+func readPackageDoc(t *testing.T, pkg string) string {
+	names, err := filepath.Glob(filepath.Join(root, pkg, "*.go"))
+	rig.Must(t, err)
+	var words []string
+	for _, name := range names {
+		f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.PackageClauseOnly|parser.ParseComments)
+		rig.Must(t, err)
+		words = append(words, strings.Fields(f.Doc.Text())...)
+	}
+	return strings.Join(words, " ")
 }
 
 // TestPKIExportsNoInternalType: a program cannot name such a type, and the type would be stable by accident.

@@ -30,6 +30,27 @@ func TestLinks(t *testing.T) {
 	}
 }
 
+// sourcePath matches code such as `store/write.go`, `./worker/app` or `cluster/group.TestLead`. It captures the path, its
+// first folder, and the name of the test.
+var sourcePath = regexp.MustCompile("`(?:\\./)?(([a-z]+)(?:/[\\w-]+)*(?:\\.(?:go|md|proto|mk|sh))?)(?:\\.(Test\\w+))?`")
+
+// TestPagesNameExistingPaths checks the paths and tests that pages name within the folders of Go code.
+func TestPagesNameExistingPaths(t *testing.T) {
+	tree := os.DirFS(root)
+	for name, text := range readPages(t, tree) {
+		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {
+			target, folder, test := m[1], m[2], m[3]
+			switch {
+			case folder != "test" && !slices.Contains(layers, folder):
+			case !exists(path.Join(root, target)) && !exists(path.Join(root, path.Dir(name), target)):
+				t.Errorf("%s names %s, which does not exist", name, target)
+			case test != "" && !hasTest(t, tree, target+"."+test):
+				t.Errorf("%s names the test %s, which does not exist", name, m[0])
+			}
+		}
+	}
+}
+
 func TestBrokenLinksAreFound(t *testing.T) {
 	got := findBrokenLinks(t, fstest.MapFS{
 		"a.md": {

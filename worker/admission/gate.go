@@ -1,7 +1,7 @@
 // Package admission applies the same rules to every caller of a node, whichever port it comes through (P9). A port
 // checks the credentials, and passes the result to [CallerGate.Admit]. Whatever the caller then uses is charged to the
 // returned [Caller]: work, memory, requests and listeners. The gate remembers who has used which session, so that
-// lists and revocations also cover the callers that do not attach.
+// lists and revocations also cover the callers that do not attach. The package is not a stable API.
 package admission
 
 import (

@@ -1,5 +1,5 @@
 // Package app runs handlers in apps: the user's own processes, which connect to each node by WebSocket.
-// sdk/PROTOCOL.md describes the messages.
+// sdk/PROTOCOL.md describes the messages. The package is not a stable API.
 //
 // An app is a function from state and input to changes. The session's owner applies the changes to an ordinary
 // transaction and commits the transaction. So the log does not know about apps, and the work of an app may be repeated

@@ -1,6 +1,6 @@
 // Package backend lets the application on a node open, call, query and close sessions, whichever
 // node owns them. It finds the owner, and retries through moves and failovers. The owner's side is
-// worker.Backend.
+// worker.Backend. The package is not a stable API.
 package backend
 
 import (

@@ -1,6 +1,6 @@
 // Package ingress takes a client's stream from its first frame to the session's owner. It opens or finds the session, and
 // checks the client's access. Then it attaches the client here, redirects it, relays its stream, or lets it stand by
-// for a failover.
+// for a failover. The package is not a stable API.
 //
 // The package knows sessions only from the replicated state. It reaches those of this node through Sessions and Client.
 package ingress

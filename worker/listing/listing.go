@@ -1,5 +1,5 @@
 // Package listing lists the sessions of all cells, by their ids or by a tag. It checks a request, reads one cell's part
-// of a page, and merges the parts. Nodes and the test kits share it.
+// of a page, and merges the parts. Nodes and the test kits share it. The package is not a stable API.
 //
 // It does not decide who may list what: the HTTP API does. It reads only replicas, so it wakes no session.
 package listing

@@ -1,5 +1,5 @@
 // Package muxparts gives packages server and batontest the parts of a handlers.Mux that a node runs, without
-// adding them to the public API of package handlers.
+// adding them to the public API of package handlers. The package is not a stable API.
 package muxparts
 
 import (

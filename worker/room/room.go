@@ -1,5 +1,5 @@
 // Package room carries the signals and the presence of a session. Nothing in it is durable: a Room lives in the memory of
-// the session's owner, and ends with the activation.
+// the session's owner, and ends with the activation. The package is not a stable API.
 //
 // Each part of the way is bounded, and wherever signals have to wait, the newest replaces the older of the same sender
 // and name (P9):

@@ -1,6 +1,6 @@
 // Package task runs the attempts of tasks: slow work of an application, beside its sessions. An
 // attempt reports its output, checkpoints and result to the session's current owner, so it continues
-// when the session moves. Package worker decides when an attempt begins.
+// when the session moves. Package worker decides when an attempt begins. The package is not a stable API.
 package task
 
 import (

@@ -1,4 +1,4 @@
-// Package jsclient serves the JavaScript client, baton-sdk/client, as one ES module.
+// Package jsclient serves the JavaScript client, baton-sdk/client, as one ES module. The package is not a stable API.
 package jsclient
 
 import (

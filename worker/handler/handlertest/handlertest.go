@@ -1,4 +1,4 @@
-// Package handlertest runs handlers on a session in memory, without a worker or a log.
+// Package handlertest runs handlers on a session in memory, without a worker or a log. The package is not a stable API.
 package handlertest
 
 import (

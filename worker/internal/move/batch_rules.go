@@ -5,7 +5,7 @@ import "github.com/baton-cluster/baton/migrate"
 // This file has the reasons for which the source leaves a session out of a batch. Such a session is served here until
 // it moves alone (H11). To add a reason, add a case to the earliest function that can know it: the rules only look at
 // their arguments, and source_batch.go serves the session again. Then add the reason to the table in migrate/DESIGN.md.
-// If the rule needs another property of the session, add a field to Status, and set it in the worker's actors.go.
+// If the rule needs another property of the session, add a field to Status, and set it in the worker's move_actors.go.
 //
 // A session also leaves its batch if a step takes too long for it; see batchSuspendGrace and BatchFreezeGrace.
 
