@@ -17,7 +17,7 @@ type sample struct {
 }
 
 func sampleTable(withAdded bool) *Table[sample] {
-	return &Table[sample]{
+	samples := &Table[sample]{
 		Name: "samples",
 		Key:  func(k Key, _ *sample) Key { return k },
 		Code: func(s *sample, c *Coder) {
@@ -32,6 +32,8 @@ func sampleTable(withAdded bool) *Table[sample] {
 			}
 		},
 	}
+	samples.schema = newSchema(samples) // without Declare, which would claim an id
+	return samples
 }
 
 func TestRowsComeBack(t *testing.T) {
