@@ -59,6 +59,7 @@ func TestArchiveOutlastsClocksAndLosses(t *testing.T) {
 				faults := []func(){a.stepClocks, a.hideFiles, a.damageFile, a.stepClocks}
 				for round := range rounds {
 					a.work(4 * time.Second)
+					a.countFault("clocks-or-files")
 					faults[round%len(faults)]()
 					a.checkSamples()
 				}

@@ -245,6 +245,7 @@ func (a *archiveScene) disturb(rng *rand.Rand, cell []*machine) {
 	a.awaitBackup("base of the new cell", func(b admin.BackupStatus) bool { return len(b.Chains) == 2 && !b.AwaitsBase })
 	a.await(healthyWithin, "response to balance", func() error { return a.admin.BalanceCells(a.c.within(callTime)) })
 	for round := range targetMoods {
+		a.countFault("target-and-leader")
 		a.target.mood.Store(int32(targetMoods - 1 - round))
 		time.Sleep(time.Duration(rng.Int64N(int64(6 * time.Second))))
 		st, err := a.admin.InCell([]string{"first", "b"}[round%2]).Status(a.c.within(callTime))
@@ -338,7 +339,7 @@ func TestArchiveOutlastsAnOutage(t *testing.T) {
 		rig.Must(a.t, a.admin.TransferLeader(a.c.within(patience)))
 		a.target.mood.Store(targetWorks)
 		if b := a.awaitShipped(); b.Gaps != 0 {
-			a.t.Errorf("%+v", b)
+			a.t.Errorf("the outage has left a gap: %+v", b)
 		}
 	})
 }

@@ -24,13 +24,13 @@ type snapshot struct {
 }
 
 // NewMetaStore is transactional, as bbolt is.
-func (v *platterView) NewMetaStore() types.MetaStore { return platterMeta{v} }
+func (v *simDiskView) NewMetaStore() types.MetaStore { return simDiskMeta{v} }
 
-type platterMeta struct{ v *platterView }
+type simDiskMeta struct{ v *simDiskView }
 
-func (platterMeta) Close() error { return nil }
+func (simDiskMeta) Close() error { return nil }
 
-func (m platterMeta) Load(string) (types.PersistentState, error) {
+func (m simDiskMeta) Load(string) (types.PersistentState, error) {
 	m.v.d.mu.Lock()
 	defer m.v.d.mu.Unlock()
 	s := m.v.d.meta
@@ -38,7 +38,7 @@ func (m platterMeta) Load(string) (types.PersistentState, error) {
 	return s, nil
 }
 
-func (m platterMeta) CommitState(s types.PersistentState) error {
+func (m simDiskMeta) CommitState(s types.PersistentState) error {
 	s.Segments = slices.Clone(s.Segments)
 	d := m.v.d
 	d.mu.Lock()
@@ -57,28 +57,28 @@ func (m platterMeta) CommitState(s types.PersistentState) error {
 	return m.v.list(func() error { d.meta = s; return nil })
 }
 
-func (m platterMeta) GetStable(key []byte) ([]byte, error) {
+func (m simDiskMeta) GetStable(key []byte) ([]byte, error) {
 	m.v.d.mu.Lock()
 	defer m.v.d.mu.Unlock()
 	return slices.Clone(m.v.d.stable[string(key)]), nil
 }
 
-func (m platterMeta) SetStable(key, value []byte) error {
+func (m simDiskMeta) SetStable(key, value []byte) error {
 	value = slices.Clone(value)
 	return m.v.commit(partVote, func() { m.v.d.stable[string(key)] = value })
 }
 
 // OpenVoteStore is transactional, too.
-func (v *platterView) OpenVoteStore(string) (raftlog.VoteStore, error) {
-	return platterVote{platterMeta{v}}, nil
+func (v *simDiskView) OpenVoteStore(string) (raftlog.VoteStore, error) {
+	return simDiskVote{simDiskMeta{v}}, nil
 }
 
-type platterVote struct{ platterMeta }
+type simDiskVote struct{ simDiskMeta }
 
-func (v platterVote) Get(key []byte) ([]byte, error) { return v.GetStable(key) }
-func (v platterVote) Set(key, value []byte) error    { return v.SetStable(key, value) }
+func (v simDiskVote) Get(key []byte) ([]byte, error) { return v.GetStable(key) }
+func (v simDiskVote) Set(key, value []byte) error    { return v.SetStable(key, value) }
 
-func (v platterVote) GetUint64(key []byte) (uint64, error) {
+func (v simDiskVote) GetUint64(key []byte) (uint64, error) {
 	value, err := v.Get(key)
 	if len(value) == 0 {
 		return 0, err
@@ -86,16 +86,16 @@ func (v platterVote) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(value), err
 }
 
-func (v platterVote) SetUint64(key []byte, n uint64) error {
+func (v simDiskVote) SetUint64(key []byte, n uint64) error {
 	return v.Set(key, binary.BigEndian.AppendUint64(nil, n))
 }
 
 // OpenSnapshots are there, whole, once they are closed.
-func (v *platterView) OpenSnapshots(string) (raft.SnapshotStore, error) { return platterSnaps{v}, nil }
+func (v *simDiskView) OpenSnapshots(string) (raft.SnapshotStore, error) { return simDiskSnaps{v}, nil }
 
-type platterSnaps struct{ v *platterView }
+type simDiskSnaps struct{ v *simDiskView }
 
-func (s platterSnaps) List() (out []*raft.SnapshotMeta, err error) {
+func (s simDiskSnaps) List() (out []*raft.SnapshotMeta, err error) {
 	s.v.d.mu.Lock()
 	defer s.v.d.mu.Unlock()
 	for _, snap := range slices.Backward(s.v.d.snaps) {
@@ -105,7 +105,7 @@ func (s platterSnaps) List() (out []*raft.SnapshotMeta, err error) {
 	return out, nil
 }
 
-func (s platterSnaps) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (s simDiskSnaps) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.v.d.mu.Lock()
 	defer s.v.d.mu.Unlock()
 	for _, snap := range s.v.d.snaps {
@@ -117,33 +117,33 @@ func (s platterSnaps) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error)
 	return nil, nil, os.ErrNotExist
 }
 
-func (s platterSnaps) Create(
+func (s simDiskSnaps) Create(
 	version raft.SnapshotVersion,
 	index, term uint64,
 	conf raft.Configuration,
 	confIndex uint64,
 	_ raft.Transport,
 ) (raft.SnapshotSink, error) {
-	return &platterSink{s.v, &snapshot{meta: raft.SnapshotMeta{
+	return &simDiskSink{s.v, &snapshot{meta: raft.SnapshotMeta{
 		Version: version, ID: fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli()), Index: index, Term: term,
 		Configuration: conf, ConfigurationIndex: confIndex,
 	}}}, nil
 }
 
-type platterSink struct {
-	v    *platterView
+type simDiskSink struct {
+	v    *simDiskView
 	snap *snapshot
 }
 
-func (s *platterSink) ID() string    { return s.snap.meta.ID }
-func (s *platterSink) Cancel() error { return nil }
+func (s *simDiskSink) ID() string    { return s.snap.meta.ID }
+func (s *simDiskSink) Cancel() error { return nil }
 
-func (s *platterSink) Write(b []byte) (int, error) {
+func (s *simDiskSink) Write(b []byte) (int, error) {
 	s.snap.data = append(s.snap.data, b...)
 	return len(b), s.v.write(partLog, nothing)
 }
 
-func (s *platterSink) Close() error {
+func (s *simDiskSink) Close() error {
 	s.snap.meta.Size = int64(len(s.snap.data))
 	d := s.v.d
 	err := s.v.commit(partLog, func() {

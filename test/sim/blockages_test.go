@@ -40,42 +40,48 @@ func listBlockageRows(machines int, few bool) (rows []blockageRow) {
 	return rows
 }
 
-// envBlockages selects the rows of the table for each number of voters and each kind of rule: "all" or "few". Without it,
-// the table has few rows, three voters, and one kind of rule.
-const envBlockages = "BATON_BLOCKAGES"
+// blockageScene is a cluster and a kind of rule, with which the rows are tried one after the other.
+type blockageScene struct {
+	voters  int
+	ports   portSet
+	newOnly bool
+}
 
-// TestServiceDuringEachBlockage is the table for P11. make test-blockages runs all of it.
+func (b blockageScene) isFixed() bool { return b == blockageScene{3, bothPorts, false} }
+
+// TestServiceDuringEachBlockage is the table for P11. make sim-tables runs all of it.
 func TestServiceDuringEachBlockage(t *testing.T) {
-	rowSet := setting(envBlockages, "")
-	isFull := rowSet != ""
+	var scenes []blockageScene
 	for _, voters := range []int{3, 5} {
 		for _, ports := range portSets {
-			for _, newOnly := range []bool{false, true} {
-				t.Run(fmt.Sprintf("voters=%d/ports=%s/newOnly=%v", voters, ports, newOnly), func(t *testing.T) {
-					if !isFull && (voters != 3 || ports != bothPorts || newOnly) {
-						t.Skip("make test-blockages runs it")
-					}
-					sceneOfVoters(t, voters, func(s *stage) {
-						j := s.newJury(s.c)
-						var longest time.Duration
-						rows := listBlockageRows(len(s.machines), rowSet != "all")
-						for _, row := range rows {
-							machines := s.byRole()
-							b := blockage{node: machines[row.node], dir: row.dir, ports: ports, newOnly: newOnly}
-							if row.other >= 0 {
-								b.other = machines[row.other]
-							}
-							longest = max(longest, s.checkBlockage(j, b))
-							if t.Failed() || s.violated() {
-								return
-							}
-						}
-						t.Logf("%d blockages; the longest wait was %v", len(rows), longest.Round(time.Millisecond))
-					})
-				})
-			}
+			scenes = append(scenes, blockageScene{voters, ports, false}, blockageScene{voters, ports, true})
 		}
 	}
+	for _, scene := range selectRows(t, scenes, 1, blockageScene.isFixed) {
+		t.Run(fmt.Sprintf("voters=%d/ports=%s/newOnly=%v", scene.voters, scene.ports, scene.newOnly), func(t *testing.T) {
+			sceneOfVoters(t, scene.voters, scene.play)
+		})
+	}
+}
+
+func (scene blockageScene) play(s *stage) {
+	few := listBlockageRows(len(s.machines), true)
+	rows := selectRows(s.t, listBlockageRows(len(s.machines), false), 4, func(row blockageRow) bool { return slices.Contains(few, row) })
+	probe := s.newServiceProbe(s.c)
+	var longest time.Duration
+	for _, row := range rows {
+		machines := s.byRole()
+		b := blockage{node: machines[row.node], dir: row.dir, ports: scene.ports, newOnly: scene.newOnly}
+		if row.other >= 0 {
+			b.other = machines[row.other]
+		}
+		s.countFault("blockage")
+		longest = max(longest, s.checkBlockage(probe, b))
+		if s.t.Failed() || s.violated() {
+			return
+		}
+	}
+	s.t.Logf("%d blockages; the longest wait was %v", len(rows), longest.Round(time.Millisecond))
 }
 
 // With a lease that is short for its profile, the followers stop renewing before the leader has noticed that nobody can
@@ -86,7 +92,7 @@ func TestUnreachableLeaderFencesNobody(t *testing.T) {
 		g.profiles = []string{"wan"}
 		g.leases = []time.Duration{lease}
 		gradedSceneOfVoters(t, g, 3, func(s *stage) {
-			s.checkBlockage(s.newJury(s.c), blockage{node: s.leader(), dir: inbound, ports: bothPorts})
+			s.checkBlockage(s.newServiceProbe(s.c), blockage{node: s.leader(), dir: inbound, ports: bothPorts})
 		})
 	}
 }
@@ -94,8 +100,8 @@ func TestUnreachableLeaderFencesNobody(t *testing.T) {
 // A stream that stayed in its tunnel would wait for a later blockage of the management port to end.
 func TestRelayLeavesItsTunnel(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
-		j := s.newJury(s.c)
-		rig.Must(s.t, j.seat(s.admin))
+		j := s.newServiceProbe(s.c)
+		rig.Must(s.t, j.place(s.admin))
 		owner, relay := s.followers()[0], s.followers()[1]
 		relayed, closeRelayed := s.pathOfNewClient("a relayed client", 2, relay, true)
 		defer closeRelayed()
@@ -109,8 +115,8 @@ func TestCutOffRelaySendsItsClientsAway(t *testing.T) {
 	g := lightLAN
 	g.light = false // only real QUIC shows the fault
 	gradedSceneOfVoters(t, g, 3, func(s *stage) {
-		j := s.newJury(s.c)
-		rig.Must(s.t, j.seat(s.admin))
+		j := s.newServiceProbe(s.c)
+		rig.Must(s.t, j.place(s.admin))
 		owner, relays := s.leader(), s.followers()
 		c, err := baton.Dial(s.c.within(patience), baton.ClientConfig{
 			Addrs: []string{relays[0].user(), relays[1].user()}, RelayOnly: true,
@@ -129,7 +135,7 @@ func TestCutOffRelaySendsItsClientsAway(t *testing.T) {
 	})
 }
 
-func (s *stage) demandServiceDuring(j *jury, paths []writePath, b blockage) {
+func (s *stage) demandServiceDuring(j *serviceProbe, paths []writePath, b blockage) {
 	s.block(b)
 	failures, _ := j.demandService(paths, s.serviceTime())
 	for _, failure := range failures {
@@ -174,8 +180,8 @@ func (s *stage) byRole() []*machine {
 }
 
 // checkBlockage demands service during a blockage, and then heals it. It returns the longest wait of a write.
-func (s *stage) checkBlockage(j *jury, b blockage) time.Duration {
-	rig.Must(s.t, j.seat(s.admin))
+func (s *stage) checkBlockage(j *serviceProbe, b blockage) time.Duration {
+	rig.Must(s.t, j.place(s.admin))
 	time.Sleep(2 * time.Second) // a new incarnation is fenced only when it has had time to renew its lease
 	via := s.machines[slices.IndexFunc(s.machines, func(m *machine) bool { return !b.involves(m) })]
 	observer := s.adminOf(via)

@@ -94,7 +94,7 @@ func (n *handoffNemesis) afterCommit(m *machine, command string) {
 	f := aimedFaults[(n.fired[command]+kind+int(n.w.seed))%len(aimedFaults)]
 	n.fired[command]++
 	n.last[command] = time.Now()
-	n.w.count(f.name)
+	n.w.countFault(f.name)
 	n.w.note("%s after %s at %s", f.name, command, m.name)
 	for _, victim := range f.start(n, m) {
 		n.crash(victim)

@@ -190,7 +190,7 @@ func (s *stage) cutOff(cell string, cut bool) {
 // move on to the first cell. Then b is lost, and restored from an older backup. The seed draws the moments.
 func TestCellIsRestored(t *testing.T) {
 	if testing.Short() {
-		t.Skip("make sim-cells runs it")
+		t.Skip("make search runs it")
 	}
 	for _, seed := range parseSeeds(t, setting(envSeeds, "1")) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -211,6 +211,7 @@ func restoreWithMail(s *stage, rng *mathrand.Rand) {
 		m.awaitCoins()
 	}
 	time.Sleep(time.Second) // for the last receipts
+	s.countFault("lost-cell")
 	var cut atomic.Bool
 	s.onCommit(func(_ *machine, command, _ string) {
 		if command == "deliver_messages" && !cut.Swap(true) {

@@ -109,7 +109,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 	preparedScene(t, seed, lightLAN.sleepy(), prepare, func(s *stage) {
 		ledgers, secrets := s.load()
 		accounts, accountIDs := s.openBank(s.c, 12, 2*time.Second)
-		s.loadWhispers()
+		s.loadPrivatePushes()
 		s.loadListings()
 		talks := s.loadTalks(4)
 		workflows := s.loadWorkflows(3)
@@ -146,7 +146,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		checkEpochs()
 		time.Sleep(5 * time.Second)
 		probes.replayTokens()
-		if !faulty && !slices.Contains([]string{"b", "c"}, s.cellOf(whispersID)) {
+		if !faulty && !slices.Contains([]string{"b", "c"}, s.cellOf(privatePushesID)) {
 			t.Error("the session with private pushes was not handed off: give it another id")
 		}
 		for _, cell := range []string{"b", "c"} {
@@ -186,7 +186,7 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 // TestCellsGrowAndShrinkUnnoticed: without faults no call fails, and no live state is lost.
 func TestCellsGrowAndShrinkUnnoticed(t *testing.T) {
 	if testing.Short() {
-		t.Skip("make sim-others runs it")
+		t.Skip("make sim-fixed runs it")
 	}
 	growAndShrink(t, 1, false)
 }
@@ -194,7 +194,7 @@ func TestCellsGrowAndShrinkUnnoticed(t *testing.T) {
 // TestCellsGrowAndShrink: no promise breaks while leaders, sources and targets crash and cells are partitioned.
 func TestCellsGrowAndShrink(t *testing.T) {
 	if testing.Short() {
-		t.Skip("make sim-cells runs it")
+		t.Skip("make search runs it")
 	}
 	for _, seed := range parseSeeds(t, setting(envSeeds, seedDefault)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { growAndShrink(t, seed, true) })
@@ -241,9 +241,9 @@ func (s *stage) stopCell(victim string) {
 	for _, m := range s.machinesOf(victim) {
 		m.stop(victim != "") // the first cell loses power, so that requests to it time out
 	}
-	door := s.machinesOf("c")[0]
-	s.shutDown(door)
-	s.startAll([]*machine{door})
+	entry := s.machinesOf("c")[0]
+	s.shutDown(entry)
+	s.startAll([]*machine{entry})
 
 	sent := 0
 	for ; ; sent++ {
@@ -258,21 +258,21 @@ func (s *stage) stopCell(victim string) {
 	for range 10 {
 		for _, session := range inCell {
 			s.bump(session)
-			_, err := door.running().Call(c.within(callTime), session.ID(), "bump", nil)
+			_, err := entry.running().Call(c.within(callTime), session.ID(), "bump", nil)
 			rig.Must(t, err)
 			_, err = newcomer.c.Resume(c.within(callTime), session.ID(), session.Secret())
 			rig.Must(t, err)
 		}
 		_, err := newcomer.c.Open(c.within(callTime), baton.OpenOptions{})
 		rig.Must(t, err)
-		_, _, err = door.running().OpenSession(c.within(callTime), server.SessionOptions{})
+		_, _, err = entry.running().OpenSession(c.within(callTime), server.SessionOptions{})
 		rig.Must(t, err)
 		time.Sleep(time.Second)
 	}
 	_, callErr := lost.Call(c.within(callTime), "bump", nil)
 	_, resumeErr := newcomer.c.Resume(c.within(callTime), lost.ID(), lost.Secret())
 	_, openErr := newcomer.c.Open(c.within(callTime), baton.OpenOptions{ID: lost.ID()})
-	_, nodeErr := door.running().Call(c.within(callTime), lost.ID(), "bump", nil)
+	_, nodeErr := entry.running().Call(c.within(callTime), lost.ID(), "bump", nil)
 	for _, err := range []error{callErr, resumeErr, openErr, nodeErr} {
 		t.Log(err)
 		if !baton.CodeOf(err).Retryable() {

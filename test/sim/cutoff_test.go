@@ -13,16 +13,17 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
 // expectService fails the test unless all witnesses are served through via for twice the documented time.
-func (s *stage) expectService(j *jury, via *machine) {
+func (s *stage) expectService(j *serviceProbe, via *machine) {
 	s.t.Helper()
 	s.expectServiceOn(j, pathsVia(via))
 }
 
-func (s *stage) expectServiceOn(j *jury, paths []writePath) {
+func (s *stage) expectServiceOn(j *serviceProbe, paths []writePath) {
 	s.t.Helper()
 	failures, longest := j.demandService(paths, 2*s.serviceTime())
 	for _, failure := range failures {
@@ -35,9 +36,9 @@ func (s *stage) expectServiceOn(j *jury, paths []writePath) {
 // followers.
 const brokenLinkNoticedWithin = 10 * time.Second
 
-func (s *stage) seatedJury() *jury {
-	j := s.newJury(s.c)
-	rig.Must(s.t, j.seat(s.admin))
+func (s *stage) placedServiceProbe() *serviceProbe {
+	j := s.newServiceProbe(s.c)
+	rig.Must(s.t, j.place(s.admin))
 	return j
 }
 
@@ -49,9 +50,9 @@ func hasFault(m *machine, code string) bool {
 // If the leader fenced it before those promises had expired, the reader at the owner would miss writes of the next owner.
 func TestOwnerThatOnlyTheLeaderLostReadsNothingStale(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
-		j := s.newJury(s.c)
+		j := s.newServiceProbe(s.c)
 		for round := range 12 {
-			rig.Must(t, j.seat(s.admin))
+			rig.Must(t, j.place(s.admin))
 			time.Sleep(2 * time.Second) // a new incarnation is fenced only when it has had time to renew its lease
 			// The outcome depends on the owner's clock, and on when between two renewals the link breaks.
 			time.Sleep(time.Duration(round) * 11 * time.Millisecond)
@@ -64,7 +65,7 @@ func TestOwnerThatOnlyTheLeaderLostReadsNothingStale(t *testing.T) {
 
 // failOverUnderAReader cuts the link between the leader and owner. It writes to owner's witness as soon as another node
 // serves it, while a reader stays at owner.
-func (s *stage) failOverUnderAReader(j *jury, owner *machine) {
+func (s *stage) failOverUnderAReader(j *serviceProbe, owner *machine) {
 	leader, wit := s.leader(), j.witnesses[slices.Index(s.machines, owner)]
 	s.net.shape(leader.ip, owner.ip, func(l *link) { l.cut = true })
 	s.net.shape(owner.ip, leader.ip, func(l *link) { l.cut = true })
@@ -86,7 +87,7 @@ func (s *stage) failOverUnderAReader(j *jury, owner *machine) {
 // A path that drops large packets lets the leader's heartbeats through, but not its entries.
 func TestNodeThatGetsOnlyHeartbeats(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
-		j := s.seatedJury()
+		j := s.placedServiceProbe()
 		leader, victim := s.leader(), s.followers()[0]
 		observer := s.adminOf(leader)
 		defer func() { _ = observer.Close() }()
@@ -106,7 +107,7 @@ func TestNodeThatGetsOnlyHeartbeats(t *testing.T) {
 
 func TestSlowDiskCutsNobodyOff(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
-		j := s.seatedJury()
+		j := s.placedServiceProbe()
 		before := s.status()
 		for _, m := range s.byRole()[1:] {
 			m.disk.slowDown(900 * time.Millisecond) // an append may take two syncs
@@ -122,7 +123,7 @@ func TestSlowDiskCutsNobodyOff(t *testing.T) {
 // The node that nobody can dial may win the first election, before any worker has registered.
 func TestClusterStartsWithAClosedPort(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
-		j := s.seatedJury()
+		j := s.placedServiceProbe()
 		voters := s.byRole()[:3]
 		closed := voters[0] // its log is the longest
 		for _, m := range s.machines {
@@ -164,7 +165,7 @@ func TestLeaderStaysWithoutABetterOne(t *testing.T) {
 // neither is the leader with the third.
 func TestLeaderWithTooFewCallersIsReplaced(t *testing.T) {
 	sceneOfVoters(t, 5, func(s *stage) {
-		j := s.seatedJury()
+		j := s.placedServiceProbe()
 		m := s.byRole()
 		m[4].stop(false)
 		time.Sleep(2 * time.Second)
@@ -256,7 +257,7 @@ func TestBackEndBehindABrokenLink(t *testing.T) {
 	for _, newOnly := range []bool{false, true} {
 		t.Run(fmt.Sprint("newOnly=", newOnly), func(t *testing.T) {
 			sceneOfVoters(t, 3, func(s *stage) {
-				j := s.seatedJury()
+				j := s.placedServiceProbe()
 				caller, owner := s.followers()[0], s.followers()[1]
 				before := s.status()
 				s.block(blockage{node: caller, other: owner, dir: bothWays, ports: bothPorts, newOnly: newOnly})
@@ -310,7 +311,7 @@ func TestBrokenLinkBetweenCellsFencesNobody(t *testing.T) {
 		second := s.planCell("b")
 		s.startAll(second)
 		s.changeCells("balance", s.admin.BalanceCells)
-		j := s.newJury(s.c)
+		j := s.newServiceProbe(s.c)
 		before := s.status()
 		leaders := []*machine{s.named(before.Cells[0].Leader), s.named(before.Cells[1].Leader)}
 		s.block(blockage{node: leaders[0], other: leaders[1], dir: bothWays, ports: bothPorts})
@@ -331,9 +332,9 @@ func TestServiceBesideSlowLeader(t *testing.T) {
 	g.profiles = []string{"wan"}
 	g.leases = []time.Duration{time.Second}
 	gradedSceneOfVoters(t, g, 3, func(s *stage) {
-		j := s.newJury(s.c)
+		j := s.newServiceProbe(s.c)
 		for range 10 {
-			rig.Must(t, j.seat(s.admin))
+			rig.Must(t, j.place(s.admin))
 			leader, follower := s.leader(), s.followers()[0]
 			release := newNemesis(s.world, nil).hold(leader)
 			failures, _ := j.demandService(pathsVia(follower), s.serviceTime())
@@ -344,4 +345,47 @@ func TestServiceBesideSlowLeader(t *testing.T) {
 			s.healthy()
 		}
 	})
+}
+
+// P11 for a client whose streams are relayed. The working nodes cannot answer it while they relay to an owner that is cut
+// off, and that owner refuses it at once. The client must not conclude that only the owner is alive.
+func TestRelayedClientLeavesANodeThatRefuses(t *testing.T) {
+	prepare := func(w *world) {
+		w.configure = func(_ *machine, cfg *server.Config) { cfg.Web = &server.Web{} }
+	}
+	for name, scheme := range map[string]string{"QUIC": "", "WebSocket": "http://"} {
+		t.Run(name, func(t *testing.T) {
+			preparedScene(t, 1, grades["whole"], prepare, func(s *stage) {
+				owner := s.followers()[0]
+				cfg := baton.ClientConfig{RelayOnly: true, PKI: s.pki(), Network: s.host(s.c.ip(2)), Clock: clock{start: s.start, rate: 1}}
+				for _, m := range s.machines {
+					cfg.Addrs = append(cfg.Addrs, scheme+m.user())
+				}
+				c, err := baton.Dial(s.c.within(patience), cfg)
+				rig.Must(t, err)
+				defer func() { _ = c.Close() }()
+				var sessions []*baton.Session
+				for i := range 12 {
+					sessions = append(sessions, s.openAt(fmt.Sprint("s", i), owner, time.Hour))
+				}
+				time.Sleep(3 * time.Second)
+				for _, m := range s.machines {
+					s.net.shape(m.ip, owner.ip, func(l *link) { l.cut = m != owner })
+				}
+				ctx, began := s.c.within(s.serviceTime()), time.Now()
+				var calls sync.WaitGroup
+				calls.Go(func() { _, _ = sessions[0].Put(ctx, "key", nil) }) // the owner notices that its log does not answer
+				time.Sleep(time.Second)                                      // the relayed attempts time out just before the fence
+				for _, session := range sessions {
+					calls.Go(func() {
+						if _, err := c.Resume(ctx, session.ID(), session.Secret()); err != nil {
+							t.Errorf("%s: %v", session.ID(), err)
+						}
+					})
+				}
+				calls.Wait()
+				t.Logf("the last session was served %v after the cut", time.Since(began))
+			})
+		})
+	}
 }

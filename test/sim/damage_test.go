@@ -25,11 +25,11 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// The tests of this file run three nodes in virtual time on the operating system's files, because the platter has no
+// The tests of this file run three nodes in virtual time on the operating system's files, because the simDisk has no
 // files for vote, metadata and snapshots.
 
 // realFiles is the product's disk with small segments. They are not synced: a crash is a copy of the files.
-var realFiles = raftlog.WALDisk{Files: unsyncedFiles{walfs.New()}, SegmentBytes: platterSegment}
+var realFiles = raftlog.WALDisk{Files: unsyncedFiles{walfs.New()}, SegmentBytes: simDiskSegment}
 
 type unsyncedFiles struct{ types.VFS }
 type unsyncedFile struct{ types.WritableFile }
@@ -123,7 +123,7 @@ func makeCrashImages(t *testing.T) crashImages {
 		s.machines[2].stop(true)
 		write(1)
 		time.Sleep(20 * time.Second)
-		write(platterSegment)
+		write(simDiskSegment)
 		images.count, _, err = session.Incr(s.c.within(patience), counterKey, 1)
 		rig.Must(s.t, err)
 		synctest.Wait()
@@ -138,35 +138,49 @@ func makeCrashImages(t *testing.T) crashImages {
 // startOrders holds the orders in which the damaged, the lagging and the intact node start.
 var startOrders = []string{"dli", "ldi", "dil", "idl", "lid", "ild"}
 
-// TestDamagedVoter damages each kind of file of a voter in each way, in a crash of all nodes, and starts the nodes in one
-// order, or with BATON_DAMAGE in each. With -short it tries one way for each kind. A single order has the intact node last.
-func TestDamagedVoter(t *testing.T) {
-	images := makeCrashImages(t)
-	for i, file := range damage.Files {
-		for j, way := range damage.Ways {
-			for k, order := range startOrders {
-				isShort, isOnce := j == i%len(damage.Ways) && k == i%2, k == (i+j)%2
-				if !isShort && (testing.Short() || !isOnce && os.Getenv("BATON_DAMAGE") == "") {
-					continue
-				}
-				t.Run(fmt.Sprint(file.Name, "/", way.Name, "/", order), func(t *testing.T) {
-					image := images.busy
-					if way.InPlace {
-						image = images.quiet
-					}
-					onRealFiles(t, image, func(s *stage) {
-						victim := (j + k) % 2 // one of the two has led
-						s.restartDamaged(
-							map[rune]*machine{'d': s.machines[victim], 'i': s.machines[1-victim], 'l': s.machines[2]},
-							order,
-							file,
-							way,
-						)
-						s.checkCount(images.count)
-					})
-				})
+// damageRow holds indexes into damage.Files, damage.Ways and startOrders.
+type damageRow struct{ file, way, order int }
+
+func listDamageRows() (rows []damageRow) {
+	for file := range damage.Files {
+		for way := range damage.Ways {
+			for order := range startOrders {
+				rows = append(rows, damageRow{file, way, order})
 			}
 		}
+	}
+	return rows
+}
+
+// isFixed selects each way of damage for each kind of file, or with -short one way. The intact node starts last.
+func (r damageRow) isFixed() bool {
+	if r.way == r.file%len(damage.Ways) && r.order == r.file%2 {
+		return true
+	}
+	return !testing.Short() && r.order == (r.file+r.way)%2
+}
+
+// TestDamagedVoter damages a file of a voter in a crash of all nodes, and starts the nodes one after the other.
+func TestDamagedVoter(t *testing.T) {
+	images := makeCrashImages(t)
+	for _, row := range selectRows(t, listDamageRows(), 8, damageRow.isFixed) {
+		file, way, order := damage.Files[row.file], damage.Ways[row.way], startOrders[row.order]
+		t.Run(fmt.Sprint(file.Name, "/", way.Name, "/", order), func(t *testing.T) {
+			image := images.busy
+			if way.InPlace {
+				image = images.quiet
+			}
+			onRealFiles(t, image, func(s *stage) {
+				victim := (row.way + row.order) % 2 // one of the two has led
+				roles := map[rune]*machine{'d': s.machines[victim], 'i': s.machines[1-victim], 'l': s.machines[2]}
+				s.countFault("damaged-file")
+				s.restartDamaged(roles, order, file, way)
+				s.checkCount(images.count)
+			})
+		})
+	}
+	if isSearch() {
+		return
 	}
 	t.Run("recover", func(t *testing.T) { testRecoverDamaged(t, images) })
 	t.Run("scrub", func(t *testing.T) { testScrub(t, images) })

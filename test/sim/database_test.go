@@ -43,7 +43,7 @@ func (f *databaseFiles) makeDurableDir(dir string) {
 
 // cutDatabase gives the next process a copy of the database's files, so that the present one no longer changes them.
 // The copy has a share of what was not synced. d.mu is held.
-func (d *platter) cutDatabase(percent int) {
+func (d *simDisk) cutDatabase(percent int) {
 	old := d.database
 	old.linking.Lock()
 	defer old.linking.Unlock()
@@ -52,7 +52,7 @@ func (d *platter) cutDatabase(percent int) {
 }
 
 // damageCheckpoints removes a file of each checkpoint, and names them. No process runs.
-func (d *platter) damageCheckpoints(dir string) (damaged string) {
+func (d *simDisk) damageCheckpoints(dir string) (damaged string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	dir = filepath.Join(dir, database.DirName)
@@ -72,10 +72,10 @@ func (d *platter) damageCheckpoints(dir string) (damaged string) {
 	return damaged
 }
 
-var _ statedb.TunedDisk = (*platter)(nil)
+var _ statedb.TunedDisk = (*simDisk)(nil)
 
 // TuneDatabase gives each start a tiny cache, and write-backs of another size. A disk that fails takes no new rows.
-func (d *platter) TuneDatabase(cfg *database.Config) {
+func (d *simDisk) TuneDatabase(cfg *database.Config) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	cfg.CacheBytes, cfg.ChangedBytes = 64<<10, 16<<10<<d.rng.IntN(5)
@@ -94,7 +94,7 @@ func (d *platter) TuneDatabase(cfg *database.Config) {
 }
 
 // beginWriteBack returns the error of the creation of a database file.
-func (d *platter) beginWriteBack() error {
+func (d *simDisk) beginWriteBack() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.told("write-back")
@@ -108,14 +108,14 @@ func (d *platter) beginWriteBack() error {
 	return nil
 }
 
-func (d *platter) failNextWriteBack(err error) {
+func (d *simDisk) failNextWriteBack(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.doomedWriteBack = err
 }
 
 // LogLimits makes snapshots frequent on most disks, and the log so short that they are sent.
-func (d *platter) LogLimits() group.LogLimits {
+func (d *simDisk) LogLimits() group.LogLimits {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.shortLogs && d.rng.IntN(3) > 0 {

@@ -15,7 +15,7 @@ import (
 // TestNoFalseAlarm counts the elections and fences of a cluster under load, in trouble that neither would end.
 func TestNoFalseAlarm(t *testing.T) {
 	if testing.Short() {
-		t.Skip("make sim-others runs it")
+		t.Skip("make sim-fixed runs it")
 	}
 	for _, c := range []struct {
 		name, profile string
@@ -37,7 +37,7 @@ func TestNoFalseAlarm(t *testing.T) {
 			g := lightLAN
 			g.profiles = []string{c.profile}
 			gradedSceneOfVoters(t, g, 3, func(s *stage) {
-				for _, wit := range s.seatedJury().witnesses {
+				for _, wit := range s.placedServiceProbe().witnesses {
 					defer s.keepWriting(wit.session, 500*time.Millisecond, c.writeTimeout)()
 				}
 				time.Sleep(5 * time.Second) // the workers are no longer new

@@ -37,6 +37,7 @@ var impairments = []impairment{
 
 // impair begins an impairment of m. dir selects the packets that m receives, those that it sends, or both.
 func (w *world) impair(m *machine, fault impairment, dir direction) {
+	w.countFault(fault.name)
 	w.note("impair %s: %s, direction %s", m.name, fault.name, dir)
 	switch {
 	case fault.link == nil:
@@ -82,13 +83,20 @@ var shortImpairmentRows = []string{
 	"voters=3/role=follower/fault=syncs500ms/dir=both",
 }
 
+// isFixed reports whether each run has the row. Without -short, that is each impairment of both roles, and a leader that
+// loses packets in one direction.
+func (r impairmentRow) isFixed() bool {
+	if testing.Short() {
+		return slices.Contains(shortImpairmentRows, r.String())
+	}
+	isLossyLeader := r.role == "leader" && r.fault.name == "loss30"
+	return r.voters == 3 && (r.dir == bothWays || isLossyLeader)
+}
+
 // TestServiceDuringEachImpairment continues the table of TestServiceDuringEachBlockage with nodes that half work. Each row
 // has a cluster of its own, so -run can select it.
 func TestServiceDuringEachImpairment(t *testing.T) {
-	for _, row := range listImpairmentRows() {
-		if testing.Short() && !slices.Contains(shortImpairmentRows, row.String()) {
-			continue
-		}
+	for _, row := range selectRows(t, listImpairmentRows(), 2, impairmentRow.isFixed) {
 		t.Run(row.String(), func(t *testing.T) {
 			sceneOfVoters(t, row.voters, func(s *stage) { s.checkImpairment(row) })
 		})
@@ -97,7 +105,7 @@ func TestServiceDuringEachImpairment(t *testing.T) {
 
 // checkImpairment demands service during an impairment, checks whom the cluster blames, and then heals it.
 func (s *stage) checkImpairment(row impairmentRow) {
-	j := s.seatedJury()
+	j := s.placedServiceProbe()
 	time.Sleep(2 * time.Second) // a new incarnation is fenced only when it has had time to renew its lease
 	machines := s.byRole()
 	victim, via := machines[1], machines[2]

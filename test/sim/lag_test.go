@@ -94,7 +94,7 @@ func TestNodeThatIsFarBehindGivesUpItsSessions(t *testing.T) {
 		t.Skip("it writes thousands of entries")
 	}
 	sceneOfVoters(t, 3, func(s *stage) {
-		j := s.seatedJury()
+		j := s.placedServiceProbe()
 		leader, slow := s.leader(), s.followers()[0]
 		observer := s.adminOf(leader) // the slow node's own status would be out of date
 		defer func() { _ = observer.Close() }()
@@ -116,7 +116,7 @@ func TestNoNodeStepsAsideIfAllAreSlow(t *testing.T) {
 		t.Skip("contact.TestVerdictsOnLag has the rule")
 	}
 	sceneOfVoters(t, 3, func(s *stage) {
-		for _, wit := range s.seatedJury().witnesses {
+		for _, wit := range s.placedServiceProbe().witnesses {
 			defer s.keepWriting(wit.session, 200*time.Millisecond, callTime)()
 		}
 		isBehind := func(f admin.Fault) bool { return f.Code == "behind" }

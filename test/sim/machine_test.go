@@ -63,7 +63,7 @@ type machine struct {
 	ip    string
 	cell  string // empty: the first cell
 	zone  string
-	disk  *platter
+	disk  *simDisk
 	clock clock
 	// build, if set, adds to the application of the machine's next start.
 	build func(*handlers.Mux)

@@ -30,8 +30,8 @@ type nemesis struct {
 	// suspect, if set, is the machine that most faults strike.
 	suspect *machine
 	// struck has the machines that faults have drawn since judgedRound emptied it.
-	struck []*machine
-	jury   *jury // nil: no round demands service
+	struck       []*machine
+	serviceProbe *serviceProbe // nil: no round demands service
 }
 
 // envFaults names the faults that are drawn from, by commas; all if empty. Where
@@ -218,8 +218,8 @@ var faults = []fault{
 	{"disk-low", func(n *nemesis) func() { return n.takeSpace(volumeSize.Reserve()) }},
 	{"disk-nearly-full", func(n *nemesis) func() { return n.takeSpace(volumeSize.Floor()) }},
 	{"erase", func(n *nemesis) func() { return n.erase() }},
-	{"bit-flip", func(n *nemesis) func() { return n.damage((*platter).rot) }},
-	{"lost-segment", func(n *nemesis) func() { return n.damage((*platter).loseSegment) }},
+	{"bit-flip", func(n *nemesis) func() { return n.damage((*simDisk).rot) }},
+	{"lost-segment", func(n *nemesis) func() { return n.damage((*simDisk).loseSegment) }},
 	{"damaged-database", func(n *nemesis) func() { return n.damageDatabase() }},
 	{"deposed-leaders", func(n *nemesis) func() { return n.deposeLeaders() }},
 	{"drain", func(n *nemesis) func() {
@@ -277,7 +277,7 @@ func (n *nemesis) crash(m *machine) func() {
 
 // damage harms the disk of one machine while it is down, or while all are. P2 allows that for a minority, so
 // it only happens while the cluster is healthy.
-func (n *nemesis) damage(harm func(*platter) string) (end func()) {
+func (n *nemesis) damage(harm func(*simDisk) string) (end func()) {
 	st := n.noteRecovery()
 	victim, all := n.machine(), n.rng.IntN(2) == 0
 	var boots []func()
@@ -298,7 +298,7 @@ func (n *nemesis) damage(harm func(*platter) string) (end func()) {
 }
 
 // harm makes victim the only machine with a damaged disk.
-func (n *nemesis) harm(victim *machine, harm func(*platter) string) {
+func (n *nemesis) harm(victim *machine, harm func(*simDisk) string) {
 	for _, m := range n.w.machines {
 		m.disk.restore() // earlier rot that no start has noticed
 	}
@@ -407,7 +407,7 @@ func (n *nemesis) round(faults []fault) {
 		if count == 1 && slices.Contains(minorityFaults, f.name) && n.judgedRound(f) {
 			return
 		}
-		n.w.count(f.name)
+		n.w.countFault(f.name)
 		ends = append(ends, f.start(n))
 		time.Sleep(time.Duration(n.rng.Int64N(int64(2 * time.Second))))
 	}

@@ -40,9 +40,9 @@ func (n *nemesis) relayer() *nemesis {
 	return r
 }
 
-// runRelays runs one relay after the other, for at least d.
+// runRelays runs one relay after the other, for at least d. A search may have drawn none of their faults.
 func (n *nemesis) runRelays(d time.Duration) {
-	for end := time.Now().Add(d); time.Now().Before(end) && !n.w.violated(); {
+	for end := time.Now().Add(d); len(n.faults) > 0 && time.Now().Before(end) && !n.w.violated(); {
 		n.relay()
 	}
 }
@@ -65,7 +65,7 @@ func (n *nemesis) relay() {
 	var f fault
 	for range 3 + n.rng.IntN(4) {
 		f = n.drawOtherThan(f)
-		n.w.count(f.name)
+		n.w.countFault(f.name)
 		end := f.start(n)
 		endFormer()
 		endFormer = end
@@ -202,7 +202,7 @@ func (n *nemesis) damageDatabase() (end func()) {
 	}
 	end = n.crash(m)
 	if n.w.harmed == nil || n.w.harmed == m {
-		n.harm(m, func(d *platter) string { return d.damageCheckpoints(filepath.Join(n.w.dir, m.name)) })
+		n.harm(m, func(d *simDisk) string { return d.damageCheckpoints(filepath.Join(n.w.dir, m.name)) })
 	}
 	return end
 }

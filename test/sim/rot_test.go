@@ -21,7 +21,7 @@ type flip struct {
 
 // rot flips a bit of the stored data and reports in which part. It spares the
 // newest append: after a crash it looks like one that was never finished.
-func (d *platter) rot() string {
+func (d *simDisk) rot() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var names []string
@@ -58,7 +58,7 @@ func (d *platter) rot() string {
 
 // loseSegment removes or blanks the newest segment, if it has an append before its last: the last may not have been
 // acknowledged.
-func (d *platter) loseSegment() string {
+func (d *simDisk) loseSegment() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(d.meta.Segments) == 0 {
@@ -73,14 +73,14 @@ func (d *platter) loseSegment() string {
 		delete(d.files, name)
 		return name + " is missing"
 	}
-	d.files[name] = &file{data: make([]byte, platterSegment), named: true}
+	d.files[name] = &file{data: make([]byte, simDiskSegment), named: true}
 	return name + " is blank"
 }
 
 // isRead reports whether a start reads that byte of a segment: all of the last one
 // is checked, and of the others raft reads every entry that is not in the newest
 // snapshot. d.mu is held.
-func (d *platter) isRead(name string, at int) bool {
+func (d *simDisk) isRead(name string, at int) bool {
 	var snapped uint64
 	if n := len(d.snaps); n > 0 {
 		snapped = d.snaps[n-1].meta.Index
@@ -122,7 +122,7 @@ func entryAt(data []byte, base uint64, at int) uint64 {
 // inspect looks at the disk when a start has opened the log, and nothing has been
 // appended yet: rot that it must have noticed may have been written over, and what
 // counts from here on must be durable.
-func (d *platter) inspect() {
+func (d *simDisk) inspect() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
@@ -139,18 +139,18 @@ func (d *platter) inspect() {
 }
 
 // mustNotice reports whether a start now must notice rot.
-func (d *platter) mustNotice() bool {
+func (d *simDisk) mustNotice() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mustNoticeLocked()
 }
 
-func (d *platter) mustNoticeLocked() bool {
+func (d *simDisk) mustNoticeLocked() bool {
 	return d.lostFile || slices.ContainsFunc(d.flipped, func(f flip) bool { return f.must })
 }
 
 // overlooked is what a start has done wrong since the last call, "" if nothing.
-func (d *platter) overlooked() (what string) {
+func (d *simDisk) overlooked() (what string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	what, d.wrong = d.wrong, ""
@@ -158,14 +158,14 @@ func (d *platter) overlooked() (what string) {
 }
 
 // isRotten reports whether the present start has found damaged files.
-func (d *platter) isRotten() bool {
+func (d *simDisk) isRotten() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.rotten
 }
 
 // restore brings back what rotted, as from a mirror.
-func (d *platter) restore() {
+func (d *simDisk) restore() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, f := range d.flipped {

@@ -21,7 +21,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// Environment of a run; see the Makefile's sim.
+// Environment of a run; see suite.mk, and test/search.
 const (
 	envSeeds = "BATON_SIM_SEEDS" // "1,2,7-12"
 	envHours = "BATON_SIM_HOURS" // virtual, for each seed
@@ -119,7 +119,13 @@ func setting(name, otherwise string) string {
 
 // replay is the command that runs a seed again.
 func replay(g string, seed uint64, hours string) string {
-	return fmt.Sprintf("make sim GRADE=%s SEEDS=%d HOURS=%s", g, seed, hours)
+	command := fmt.Sprintf("%s=%s %s=%d %s=%s go test -v -run TestSeed ./test/sim", envGrade, g, envSeeds, seed, envHours, hours)
+	for _, name := range []string{envFaults, envSearch} {
+		if value := os.Getenv(name); value != "" {
+			command = name + "=" + value + " " + command
+		}
+	}
+	return command
 }
 
 // TestMain runs all on one processor: in virtual time, a second one costs half as much
@@ -129,7 +135,10 @@ func TestMain(m *testing.M) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400)
 	}
-	os.Exit(m.Run())
+	m.Run()
+	if isSearch() {
+		fmt.Printf("injected %d faults\n", faultsInjected.Load())
+	}
 }
 
 // TestSim runs a cluster for each seed: in this process, where no seeds are named,

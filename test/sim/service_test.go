@@ -32,15 +32,15 @@ type witness struct {
 	session *baton.Session
 }
 
-// jury has a witness for each machine.
-type jury struct {
+// serviceProbe has a witness for each machine.
+type serviceProbe struct {
 	w         *world
 	witnesses []witness
 }
 
-// newJury opens the witnesses with the given client.
-func (w *world) newJury(c *client) *jury {
-	j := &jury{w: w}
+// newServiceProbe opens the witnesses with the given client.
+func (w *world) newServiceProbe(c *client) *serviceProbe {
+	j := &serviceProbe{w: w}
 	for _, m := range w.machines {
 		id := "witness-" + m.name
 		s, err := c.c.Open(c.within(patience), baton.OpenOptions{ID: id, Shared: true, TTL: baton.TTLNever})
@@ -50,8 +50,8 @@ func (w *world) newJury(c *client) *jury {
 	return j
 }
 
-// seat moves each witness to its home.
-func (j *jury) seat(a *admin.Client) error {
+// place moves each witness to its home.
+func (j *serviceProbe) place(a *admin.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	for _, wit := range j.witnesses {
@@ -130,7 +130,7 @@ func (w wait) String() string {
 
 // demandService writes to all witnesses on all paths for d. It returns the writes that were not served within
 // serviceTime, and the longest wait of the others. Meanwhile a reader at each witness's home checks for stale reads.
-func (j *jury) demandService(paths []writePath, d time.Duration) (failures []string, longest wait) {
+func (j *serviceProbe) demandService(paths []writePath, d time.Duration) (failures []string, longest wait) {
 	end := time.Now().Add(d)
 	reading, stopReading := context.WithCancel(context.Background())
 	var mu sync.Mutex
@@ -161,7 +161,7 @@ func (j *jury) demandService(paths []writePath, d time.Duration) (failures []str
 }
 
 // writeUntil writes until end, or until a write fails. It returns the longest wait for a write that was served.
-func (j *jury) writeUntil(end time.Time, path writePath, wit witness) (longest time.Duration, err error) {
+func (j *serviceProbe) writeUntil(end time.Time, path writePath, wit witness) (longest time.Duration, err error) {
 	for ; time.Now().Before(end); time.Sleep(writeEvery) {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), j.w.serviceTime())
@@ -180,7 +180,7 @@ func (j *jury) writeUntil(end time.Time, path writePath, wit witness) (longest t
 
 // readAtHome reads a witness on the node of its home until ctx ends, and never writes. A client that also wrote would
 // block at a node that is cut off, or leave it, and so would never see a stale read there.
-func (j *jury) readAtHome(ctx context.Context, wit witness) {
+func (j *serviceProbe) readAtHome(ctx context.Context, wit witness) {
 	node := wit.home.running()
 	pause := max(j.w.lease, 250*time.Millisecond) / 8
 	for node != nil && sleepFor(ctx, pause) == nil {
@@ -202,7 +202,7 @@ var minorityFaults = []string{
 // cluster recover from earlier faults. If it does not recover, judgedRound reports false and starts no fault.
 func (n *nemesis) judgedRound(f fault) bool {
 	w := n.w
-	if n.jury == nil || w.violated() {
+	if n.serviceProbe == nil || w.violated() {
 		return false
 	}
 	for _, m := range w.machines { // a power cut at a random write would be a second fault
@@ -219,14 +219,14 @@ func (n *nemesis) judgedRound(f fault) bool {
 	if !w.isWhole(st) {
 		return false
 	}
-	if err := n.jury.seat(a); err != nil {
+	if err := n.serviceProbe.place(a); err != nil {
 		w.note("the witnesses stay where they are: %v", err)
 	}
 	if n.rng.IntN(2) == 0 {
 		n.suspect = w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.name == st.Leader })]
 	}
 	n.struck = nil
-	w.count(f.name)
+	w.countFault(f.name)
 	w.count("judged")
 	end := f.start(n)
 	n.suspect = nil
@@ -240,7 +240,7 @@ func (n *nemesis) judgedRound(f fault) bool {
 		mustRun = w.machines
 	}
 	if !slices.ContainsFunc(mustRun, hasFallen) {
-		failures, _ := n.jury.demandService(pathsVia(spared[n.rng.IntN(len(spared))]), w.serviceTime())
+		failures, _ := n.serviceProbe.demandService(pathsVia(spared[n.rng.IntN(len(spared))]), w.serviceTime())
 		if len(failures) > 0 && !slices.ContainsFunc(mustRun, hasFallen) {
 			w.violation("no service during the fault %s: %s", f.name, failures[0])
 		}

@@ -18,7 +18,6 @@ import (
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store/state"
 	"github.com/baton-cluster/baton/test/rig"
-	"github.com/baton-cluster/baton/test/talk"
 )
 
 const (
@@ -58,24 +57,23 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 	}
 	ledgers, secrets := w.load()
 	w.openBallast(w.clients[0])
-	keys := w.loadKeys()
-	accounts, accountIDs := w.openBank(w.clients[0], accountsCount, accountPeriod)
-	ids := slices.Concat(
-		slices.Sorted(maps.Keys(ledgers)),
-		accountIDs,
-		w.loadTallies(a),
-		w.loadListings(),
-		[]string{w.loadDoor(), w.loadCreations(), w.loadWhispers(), w.loadRestores(a)},
-	)
-	talks := w.loadTalks(talksCount)
-	workflows := w.loadWorkflows(workflowsCount)
-	ids = slices.Concat(ids, talks.Sessions, workflows.ids)
+	ids := slices.Sorted(maps.Keys(ledgers))
+	var loads []workload
+	for _, start := range drawHalf(rand.New(rand.NewPCG(w.seed, 12)), w.listWorkloads(a)) {
+		l := start()
+		loads = append(loads, l)
+		ids = append(ids, l.sessions...)
+	}
 
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup
 	w.move(ctx, ids, rand.New(rand.NewPCG(w.seed, 4)), &movers)
 	n := newNemesis(w, rand.New(rand.NewPCG(w.seed, 5)))
-	n.jury = w.newJury(w.newClient(len(w.clients)))
+	n.faults = drawHalf(n.rng, n.faults)
+	if isSearch() && d < time.Hour {
+		w.grade.calm = min(w.grade.calm, searchCalm)
+	}
+	n.serviceProbe = w.newServiceProbe(w.newClient(len(w.clients)))
 	for _, m := range w.machines {
 		m.disk.setLucky(false)
 	}
@@ -83,12 +81,11 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 	stop()
 	movers.Wait()
 	w.settle(n, a, ledgers, secrets)
-	var streams talk.Counts
-	if !w.violated() {
-		keys.settle()
-		w.settleBank(accounts)
-		streams = w.settleTalks(talks, a)
-		workflows.settle(a)
+	var counts result
+	for _, l := range loads {
+		if l.settle != nil && !w.violated() {
+			l.settle(&counts)
+		}
 	}
 
 	for _, v := range w.violate {
@@ -98,9 +95,48 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 		t.Log("what happened:\n" + w.story())
 	}
 	r := w.result(ledgers)
-	r.KeyOps = keys.ops
-	r.Messages, r.Closed = streams.Taken+streams.Received, streams.Closed
+	r.add(counts)
 	return r
+}
+
+// workload is load that runs beside the counters of world.load.
+type workload struct {
+	sessions []string      // which are moved about
+	settle   func(*result) // if set, checks the healed cluster, and sets the workload's counts
+}
+
+// listWorkloads returns a function for each workload, which starts it.
+func (w *world) listWorkloads(a *admin.Client) []func() workload {
+	return []func() workload{
+		func() workload {
+			keys := w.loadKeys()
+			return workload{settle: func(r *result) {
+				keys.settle()
+				r.KeyOps = keys.ops
+			}}
+		},
+		func() workload {
+			accounts, ids := w.openBank(w.clients[0], accountsCount, accountPeriod)
+			return workload{ids, func(*result) { w.settleBank(accounts) }}
+		},
+		func() workload { return workload{sessions: w.loadTallies(a)} },
+		func() workload { return workload{sessions: w.loadListings()} },
+		func() workload { return workload{sessions: []string{w.loadBans()}} },
+		func() workload { return workload{sessions: []string{w.loadCreations()}} },
+		func() workload { return workload{sessions: []string{w.loadPrivatePushes()}} },
+		func() workload { return workload{sessions: []string{w.loadRestores(a)}} },
+		func() workload {
+			talks := w.loadTalks(talksCount)
+			return workload{talks.Sessions, func(r *result) {
+				streams := w.settleTalks(talks, a)
+				r.Messages, r.Closed = streams.Taken+streams.Received, streams.Closed
+			}}
+		},
+		func() workload {
+			workflows := w.loadWorkflows(workflowsCount)
+			return workload{workflows.ids, func(*result) { workflows.settle(a) }}
+		},
+	}
 }
 
 // load opens the sessions and sets their clients going: of each session one

@@ -95,7 +95,7 @@ func (s *stage) visitDuring(l *talk.Load, rng *rand.Rand, what string, disturb f
 
 func skipStreamScene(t *testing.T) {
 	if testing.Short() {
-		t.Skip("TestSim has streams too; make sim-streams runs this test")
+		t.Skip("TestSim has streams too; make search runs this test")
 	}
 }
 
@@ -125,6 +125,7 @@ func (s *stage) strikeDuringMoves(n *nemesis, f fault, ids []string) {
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup
 	s.move(ctx, ids, rand.New(rand.NewPCG(n.rng.Uint64(), 4)), &movers)
+	s.countFault(f.name)
 	end := f.start(n)
 	time.Sleep(time.Duration(n.rng.Int64N(int64(10 * time.Second))))
 	end()

@@ -33,7 +33,7 @@ func (s *stage) expectCounts(counts map[string]int, kinds ...string) {
 // TestWorkflowsThroughEachFault: many random workflows keep the rules through each fault, which comes together with moves.
 func TestWorkflowsThroughEachFault(t *testing.T) {
 	if testing.Short() {
-		t.Skip("TestSim has workflows too; make sim-workflows runs this test")
+		t.Skip("TestSim has workflows too; make search runs this test")
 	}
 	workflowScene(t, func(s *stage) {
 		l := s.loadWorkflows(12)

@@ -39,7 +39,7 @@ type world struct {
 	cancel    context.CancelFunc
 	workflows *workflowModel
 	trueRates bool // all clocks run at the true rate, so no alarm may be early
-	realFiles bool // the nodes use realFiles, and not their platters
+	realFiles bool // the nodes use realFiles, and not their simDisks
 	// confirmMove is the ConfirmMove of the nodes that start from now on.
 	confirmMove func(context.Context, server.MoveOffer) server.Confirmation
 	// configure, if set, changes the Config of each node.
@@ -78,7 +78,7 @@ func newWorld(t *testing.T, seed uint64, g grade, dog *watchdog) *world {
 
 // addMachine gives a machine a disk, clocks and a certificate.
 func (w *world) addMachine(m *machine) {
-	m.disk = newPlatter(w.seed+uint64(len(w.machines))<<32, w.count, m.die, m.violation)
+	m.disk = newSimDisk(w.seed+uint64(len(w.machines))<<32, w.count, m.die, m.violation)
 	m.clock = clock{
 		start: w.start,
 		rate:  1 + driftMax*(2*w.rng.Float64()-1),
@@ -189,6 +189,15 @@ func (w *world) count(kind string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.faults[kind]++
+}
+
+// faultsInjected counts the faults of all worlds in this process, for make search.
+var faultsInjected atomic.Int64
+
+// countFault is count for a fault that a test injects.
+func (w *world) countFault(kind string) {
+	faultsInjected.Add(1)
+	w.count(kind)
 }
 
 func (w *world) violated() bool {

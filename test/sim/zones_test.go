@@ -42,7 +42,7 @@ func TestZonesOfTwoCells(t *testing.T) {
 // loseEachZone cuts off each zone in turn under load, replaces all machines, and cuts off each zone again.
 func loseEachZone(t *testing.T, prepare func(*world), grow func(*stage)) {
 	if testing.Short() {
-		t.Skip("make test-zones runs it")
+		t.Skip("make search runs it")
 	}
 	for _, seed := range parseSeeds(t, setting(envSeeds, seedDefault)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -55,7 +55,7 @@ func loseEachZone(t *testing.T, prepare func(*world), grow func(*stage)) {
 				for i, m := range s.machines {
 					m.stop(false)
 					rig.Must(t, os.RemoveAll(filepath.Join(s.dir, m.name)))
-					m.disk = newPlatter(seed+uint64(i)<<40, s.count, m.die, m.violation)
+					m.disk = newSimDisk(seed+uint64(i)<<40, s.count, m.die, m.violation)
 					s.startAll([]*machine{m})
 					s.healthy()
 				}
@@ -71,6 +71,7 @@ func loseEachZone(t *testing.T, prepare func(*world), grow func(*stage)) {
 
 // loseZone cuts a zone off from all other hosts, checks that all sessions are written meanwhile, and repairs it.
 func (s *stage) loseZone(zone string, ledgers map[string]*ledger) {
+	s.countFault("lost-zone")
 	if st := s.status(); !st.SurvivesZoneLoss {
 		s.t.Fatalf("the healthy cluster would not survive the loss of %v", st.CriticalZones)
 	}

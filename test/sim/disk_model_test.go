@@ -20,8 +20,8 @@ import (
 const (
 	// sectorBytes is what a disk writes whole or not at all.
 	sectorBytes = 512
-	// platterSegment is small, so that segments follow each other.
-	platterSegment = 32 << 10
+	// simDiskSegment is small, so that segments follow each other.
+	simDiskSegment = 32 << 10
 	// syncTime is how long a sync takes at most, while a disk is well.
 	syncTime = 2 * time.Millisecond
 	// unluckyOf: of so many changes of the list of segments, one is met by a crash;
@@ -32,11 +32,11 @@ const (
 	unluckyReceiptOf = 4
 )
 
-// platter is a disk with what crashes do to one: what was written and not synced
+// simDisk is a disk with what crashes do to one: what was written and not synced
 // is lost, in part or whole, when the power goes; a sync that failed has forgotten
 // what it was to write, and the next one is good; bits flip. The product's own log
 // runs on it, segments and all.
-type platter struct {
+type simDisk struct {
 	space
 
 	mu     sync.Mutex
@@ -121,15 +121,15 @@ type extent struct {
 	was []byte
 }
 
-func newPlatter(seed uint64, told func(string), die func(), violated func(string, ...any)) *platter {
-	return &platter{
+func newSimDisk(seed uint64, told func(string), die func(), violated func(string, ...any)) *simDisk {
+	return &simDisk{
 		rng: rand.New(rand.NewPCG(seed, 77)), files: map[string]*file{}, stable: map[string][]byte{},
 		database: newDatabaseFiles(), lucky: true, told: told, die: die, violated: violated,
 	}
 }
 
 // Open implements raftlog.Disk.
-func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
+func (d *simDisk) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
 	node, _ := os.ReadFile(filepath.Join(dir, "node.json"))
 	d.mu.Lock()
 	const needless = "after it had set intact files aside"
@@ -148,9 +148,9 @@ func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.Snapsh
 	d.database.makeDurableDir(dir)
 	d.session++
 	d.ill, d.rotten = d.fail != nil || d.stall != nil, len(d.flipped) > 0 || d.lostFile
-	v := &platterView{d, d.session}
+	v := &simDiskView{d, d.session}
 	d.mu.Unlock()
-	logs, stable, snaps, closer, err := raftlog.WALDisk{Files: v, Beside: v, SegmentBytes: platterSegment}.Open(dir)
+	logs, stable, snaps, closer, err := raftlog.WALDisk{Files: v, Beside: v, SegmentBytes: simDiskSegment}.Open(dir)
 	if err != nil {
 		return nil, nil, nil, nil, err
 	}
@@ -162,27 +162,27 @@ func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.Snapsh
 	return gate, stable, snaps, gate, nil
 }
 
-func (d *platter) openedLog() raft.LogStore {
+func (d *simDisk) openedLog() raft.LogStore {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.log
 }
 
-func (d *platter) entriesAppended() int {
+func (d *simDisk) entriesAppended() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.appended
 }
 
 // watchAppends has f, which may be nil, called before each append.
-func (d *platter) watchAppends(f func()) {
+func (d *simDisk) watchAppends(f func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.onAppend = f
 }
 
-// beforeAppend calls the platter's callbacks, unless the process has ended.
-func (v *platterView) beforeAppend(log raft.LogStore, entries []*raft.Log) {
+// beforeAppend calls the simDisk's callbacks, unless the process has ended.
+func (v *simDiskView) beforeAppend(log raft.LogStore, entries []*raft.Log) {
 	v.d.mu.Lock()
 	ended := v.session != v.d.session
 	onAppend := v.d.onAppend
@@ -203,7 +203,7 @@ type gatedLog struct {
 	log    unsyncedLog
 	closer io.Closer
 	free   chan struct{}
-	view   *platterView
+	view   *simDiskView
 }
 
 // unsyncedLog is what cluster makes of a log that can leave a sync for later.
@@ -250,7 +250,7 @@ func (g *gatedLog) Close() error { return g.closer.Close() }
 
 // unplug ends what the present process may do. power: the machine goes down with
 // it, and what was not synced is at the disk's mercy.
-func (d *platter) unplug(power bool) {
+func (d *simDisk) unplug(power bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.session++
@@ -272,7 +272,7 @@ const (
 )
 
 // powerCut is drawn. d.mu is held.
-func (d *platter) powerCut() {
+func (d *simDisk) powerCut() {
 	mode := d.rng.IntN(cutModes)
 	d.cutDatabase([cutModes]int{0, 100, 50, 90}[mode])
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
@@ -300,9 +300,9 @@ func (d *platter) powerCut() {
 	}
 }
 
-func (d *platter) break_(err error, stalled bool) { d.breakPart(partAll, err, stalled) }
+func (d *simDisk) break_(err error, stalled bool) { d.breakPart(partAll, err, stalled) }
 
-func (d *platter) breakPart(p part, err error, stalled bool) {
+func (d *simDisk) breakPart(p part, err error, stalled bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.fail, d.part, d.syncs, d.ill = err, p, false, true
@@ -312,7 +312,7 @@ func (d *platter) breakPart(p part, err error, stalled bool) {
 }
 
 // failSyncs lets the log's writes pass, and fails their syncs.
-func (d *platter) failSyncs(err error) {
+func (d *simDisk) failSyncs(err error) {
 	d.breakPart(partLog, err, false)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -320,7 +320,7 @@ func (d *platter) failSyncs(err error) {
 }
 
 // hangSyncs lets the log's writes pass, and has their syncs hang.
-func (d *platter) hangSyncs() {
+func (d *simDisk) hangSyncs() {
 	d.breakPart(partLog, nil, true)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -328,46 +328,46 @@ func (d *platter) hangSyncs() {
 }
 
 // slowDown has each sync of the log take that much longer.
-func (d *platter) slowDown(by time.Duration) {
+func (d *simDisk) slowDown(by time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.slow = by
 }
 
-func (d *platter) slowness() time.Duration {
+func (d *simDisk) slowness() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.slow
 }
 
 // doom has a power cut meet the next sync of that many bytes or more.
-func (d *platter) doom(bytes int) {
+func (d *simDisk) doom(bytes int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.doomed = bytes
 }
 
 // doomList has a crash meet the next change of the list of segments.
-func (d *platter) doomList() {
+func (d *simDisk) doomList() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.doomedList = true
 }
 
 // well reports that nothing has been wrong with it since the present start.
-func (d *platter) well() bool {
+func (d *simDisk) well() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return !d.ill
 }
 
-func (d *platter) repair() {
+func (d *simDisk) repair() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.repairLocked()
 }
 
-func (d *platter) repairLocked() {
+func (d *simDisk) repairLocked() {
 	d.fail, d.syncs, d.doomed, d.doomedList = nil, false, 0, false
 	if d.stall != nil {
 		close(d.stall)
@@ -376,30 +376,30 @@ func (d *platter) repairLocked() {
 }
 
 // heal ends all faults permanently.
-func (d *platter) heal() {
+func (d *simDisk) heal() {
 	d.repair()
 	d.restore()
 	d.freeAll()
 	d.setLucky(true)
 }
 
-func (d *platter) setLucky(is bool) {
+func (d *simDisk) setLucky(is bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lucky = is
 }
 
-// platterView is one process's hold on a disk: the segments' files and what is beside them.
-type platterView struct {
-	d       *platter
+// simDiskView is one process's hold on a disk: the segments' files and what is beside them.
+type simDiskView struct {
+	d       *simDisk
 	session int
 }
 
-var _ raftlog.Beside = (*platterView)(nil)
+var _ raftlog.Beside = (*simDiskView)(nil)
 
 // write runs f, which changes what the system shows, unless the disk hangs or
 // fails.
-func (v *platterView) write(p part, f func() error) error {
+func (v *simDiskView) write(p part, f func() error) error {
 	v.d.mu.Lock()
 	stall := v.d.stall
 	if v.d.part != partAll && v.d.part != p {
@@ -421,7 +421,7 @@ func (v *platterView) write(p part, f func() error) error {
 }
 
 // take is write for what is only to be synced.
-func (v *platterView) take(f func() error) error {
+func (v *simDiskView) take(f func() error) error {
 	v.d.mu.Lock()
 	if v.d.syncs && v.session == v.d.session {
 		defer v.d.mu.Unlock()
@@ -433,7 +433,7 @@ func (v *platterView) take(f func() error) error {
 
 // list is write for the list of segments: at once, even if the disk hangs, as the
 // library holds its mutex meanwhile.
-func (v *platterView) list(f func() error) error {
+func (v *simDiskView) list(f func() error) error {
 	v.d.mu.Lock()
 	defer v.d.mu.Unlock()
 	switch {
@@ -447,7 +447,7 @@ func (v *platterView) list(f func() error) error {
 
 // commit is write for what becomes durable after a while. A crash meanwhile may
 // come before or after it.
-func (v *platterView) commit(p part, f func()) error {
+func (v *simDiskView) commit(p part, f func()) error {
 	if err := v.write(p, nothing); err != nil {
 		return err
 	}
@@ -469,7 +469,7 @@ func (v *platterView) commit(p part, f func()) error {
 
 func nothing() error { return nil }
 
-func (v *platterView) PrepareDir(string) error {
+func (v *simDiskView) PrepareDir(string) error {
 	return v.list(func() error {
 		for _, f := range v.d.files {
 			f.named = true
@@ -478,13 +478,13 @@ func (v *platterView) PrepareDir(string) error {
 	})
 }
 
-func (v *platterView) ListDir(string) ([]string, error) {
+func (v *simDiskView) ListDir(string) ([]string, error) {
 	v.d.mu.Lock()
 	defer v.d.mu.Unlock()
 	return slices.Sorted(maps.Keys(v.d.files)), nil
 }
 
-func (v *platterView) Create(_, name string, size uint64) (types.WritableFile, error) {
+func (v *simDiskView) Create(_, name string, size uint64) (types.WritableFile, error) {
 	f := &file{data: make([]byte, size)}
 	err := v.list(func() error {
 		if v.d.files[name] != nil {
@@ -496,7 +496,7 @@ func (v *platterView) Create(_, name string, size uint64) (types.WritableFile, e
 	return &openFile{v, f, true}, err
 }
 
-func (v *platterView) Delete(_, name string) error {
+func (v *simDiskView) Delete(_, name string) error {
 	return v.list(func() error {
 		if v.d.files[name] == nil {
 			return os.ErrNotExist
@@ -506,11 +506,11 @@ func (v *platterView) Delete(_, name string) error {
 	})
 }
 
-func (v *platterView) OpenReader(dir, name string) (types.ReadableFile, error) {
+func (v *simDiskView) OpenReader(dir, name string) (types.ReadableFile, error) {
 	return v.OpenWriter(dir, name)
 }
 
-func (v *platterView) OpenWriter(_, name string) (types.WritableFile, error) {
+func (v *simDiskView) OpenWriter(_, name string) (types.WritableFile, error) {
 	v.d.mu.Lock()
 	defer v.d.mu.Unlock()
 	f := v.d.files[name]
@@ -521,7 +521,7 @@ func (v *platterView) OpenWriter(_, name string) (types.WritableFile, error) {
 }
 
 type openFile struct {
-	v    *platterView
+	v    *simDiskView
 	f    *file
 	made bool // here: then its first sync is one of the directory, too
 }

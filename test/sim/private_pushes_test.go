@@ -16,14 +16,14 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// whispersID is in a slot that leaves the first cell when there are three.
-const whispersID = "private"
+// privatePushesID is in a slot that leaves the first cell when there are three.
+const privatePushesID = "private"
 
-// whisperLagMax is how many of its pushes a client may still wait for when it gets a reply.
-const whisperLagMax = 8
+// privatePushLagMax is how many of its pushes a client may still wait for when it gets a reply.
+const privatePushLagMax = 8
 
-// handleWhisper counts a client's calls, and pushes each count to the caller's tab alone. The payload is the client's name.
-func handleWhisper(tx *handlers.Tx, name []byte) ([]byte, error) {
+// handlePrivatePush counts a client's calls, and pushes each count to the caller's tab alone. The payload is the client's name.
+func handlePrivatePush(tx *handlers.Tx, name []byte) ([]byte, error) {
 	caller, _ := tx.Member()
 	n, err := tx.Incr(string(name), 1)
 	return strconv.AppendInt(nil, n, 10), errors.Join(err, tx.To(caller.Tab).Push(fmt.Append(nil, string(name), " ", n)))
@@ -63,12 +63,12 @@ func (w *world) newEar(name string, s *baton.Session) *ear {
 	return e
 }
 
-func (e *ear) whisper(ctx context.Context) error {
-	r, err := e.session.Call(ctx, "whisper", []byte(e.name))
+func (e *ear) privatePush(ctx context.Context) error {
+	r, err := e.session.Call(ctx, "push privately", []byte(e.name))
 	n, _ := strconv.ParseInt(string(r.Payload), 10, 64)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if n > e.last+whisperLagMax && !e.told {
+	if n > e.last+privatePushLagMax && !e.told {
 		e.w.violation("%s: %s has got %d of %d private pushes, and no gap", e.session.ID(), e.name, e.last, n)
 	}
 	return err
@@ -82,9 +82,9 @@ func (e *ear) expect(last int64, gaps int) {
 	}
 }
 
-// loadWhispers opens a session in which each client has private pushes made for itself, while a listener must get none.
-func (w *world) loadWhispers() (id string) {
-	id = whispersID
+// loadPrivatePushes opens a session in which each client has private pushes made for itself, while a listener must get none.
+func (w *world) loadPrivatePushes() (id string) {
+	id = privatePushesID
 	first := w.clients[0]
 	opened, err := first.c.Open(first.within(patience), baton.OpenOptions{ID: id, Shared: true, TTL: time.Hour})
 	rig.Must(w.t, err)
@@ -99,7 +99,7 @@ func (w *world) loadWhispers() (id string) {
 		c.run(func(rng *rand.Rand) {
 			for c.pause(rng, 3*time.Second) {
 				ctx, cancel := context.WithTimeout(c.ctx, callTime)
-				_ = e.whisper(ctx)
+				_ = e.privatePush(ctx)
 				cancel()
 			}
 		})
@@ -137,13 +137,13 @@ func TestPrivatePushesWhileAway(t *testing.T) {
 			}
 			first()
 			for range many {
-				rig.Must(t, ada.whisper(s.c.within(callTime)))
+				rig.Must(t, ada.privatePush(s.c.within(callTime)))
 			}
 			owner := s.named(opened.Owner().Name)
 			owner.stop(true)
-			rig.Must(t, ada.whisper(s.c.within(patience)))
+			rig.Must(t, ada.privatePush(s.c.within(patience)))
 			s.net.heal()
-			rig.Must(t, bob.whisper(s.other.within(patience)))
+			rig.Must(t, bob.privatePush(s.other.within(patience)))
 			owner.boot()
 			s.healthy()
 			time.Sleep(time.Second)
