@@ -219,6 +219,18 @@ func (b *addressBook) others(now time.Duration, addr string, seeds bool) (others
 	return withURLsLast(others)
 }
 
+// takeRechecks is healthTable.takeRechecks for the addresses other than addr. If seeds is set, it returns only configured
+// addresses.
+func (b *addressBook) takeRechecks(now, pause time.Duration, addr string, seeds bool) []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	all := b.addrs()
+	if seeds {
+		all = all[:len(b.seeds)]
+	}
+	return b.health.takeRechecks(slices.DeleteFunc(all, func(a string) bool { return a == addr }), now, pause)
+}
+
 // addrs returns all addresses, the configured ones first. b.mu is held.
 func (b *addressBook) addrs() []string {
 	all := slices.Clone(b.seeds)

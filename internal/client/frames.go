@@ -353,6 +353,9 @@ func (m *sessionMachine) handleBye(now time.Duration, r *route, b *wire.Bye) {
 		if r.relay && b.GetCode() == wire.Code_UNAVAILABLE {
 			m.pauseRelay(now)
 		}
+		if b.GetCode() == wire.Code_UNAVAILABLE {
+			m.recheckOthers(now, r.addr)
+		}
 		m.lookup.hint = nil
 		m.failAttempt(now, err, wait, false)
 	}

@@ -14,6 +14,9 @@ const (
 	helloRetryMax = 30 * time.Second
 )
 
+// recheckPause is the least time between two Hellos to an address that are sent because another node has refused.
+const recheckPause = 250 * time.Millisecond
+
 // health is a client's knowledge of one address. A lower value is a better
 // choice for an attempt to attach.
 //
@@ -42,9 +45,10 @@ type healthTable struct {
 
 // failedNode is the entry of an address that is not healthy.
 type failedNode struct {
-	until   time.Duration // the end of the suspicion
-	helloAt time.Duration // when to send the next Hello
-	hellos  int           // Hellos so far
+	until     time.Duration // the end of the suspicion
+	helloAt   time.Duration // when to send the next Hello
+	hellos    int           // Hellos so far
+	recheckAt time.Duration // the earliest time of the next Hello from takeRechecks
 }
 
 // get returns the health of addr.
@@ -103,6 +107,20 @@ func (t *healthTable) nextHello(now time.Duration) string {
 	if n := t.failed[due]; n != nil {
 		n.helloAt = now + min(helloRetryMax, helloRetryMin<<min(n.hellos, 8))
 		n.hellos++
+	}
+	return due
+}
+
+// takeRechecks returns those of addrs that are not healthy, for a Hello ahead of their schedule. It returns each address
+// at most once within pause.
+func (t *healthTable) takeRechecks(addrs []string, now, pause time.Duration) (due []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, addr := range addrs {
+		if n := t.failed[addr]; n != nil && n.recheckAt <= now {
+			n.recheckAt = now + pause
+			due = append(due, addr)
+		}
 	}
 	return due
 }

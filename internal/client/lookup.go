@@ -288,3 +288,13 @@ func (m *sessionMachine) pauseRelay(now time.Duration) {
 	l := &m.lookup
 	l.relayAddr, l.relayAgain = nodeAddr(l.hint), now+suspectTimeouts*m.cfg.responseTimeout
 }
+
+// recheckOthers sends a Hello to the nodes that have failed, because the node at addr has refused an attempt. A node that
+// is cut off refuses promptly, and so stays healthy. The working nodes may have timed out meanwhile, while they relayed to
+// it. Without a Hello they would get no attempt for seconds (P11).
+func (m *sessionMachine) recheckOthers(now time.Duration, addr string) {
+	pause := max(recheckPause, m.storm.window(now))
+	for _, other := range m.book.takeRechecks(now, pause, addr, m.relaysOnly(now)) {
+		m.out.add(action{kind: actHello, addr: other})
+	}
+}

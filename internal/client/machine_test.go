@@ -339,7 +339,7 @@ func TestSilentOwner(t *testing.T) {
 	// others are asked until they know better.
 	s.want(s.pass(time.Second), lines("attempt a:1 unavailable", "drop 3 silent", "dial 4 b:1 attach relay=id-a"))
 	s.opened(4)
-	s.want(s.frame(4, byeFrame(wire.Code_UNAVAILABLE)), "attempt b:1 unavailable\ndrop 4")
+	s.want(s.frame(4, byeFrame(wire.Code_UNAVAILABLE)), "greet a:1\nattempt b:1 unavailable\ndrop 4")
 	s.want(s.pass(20*ms), "dial 5 c:1 attach")
 	s.opened(5)
 	s.want(s.frame(5, attachedFrame("c", 6)), lines(
