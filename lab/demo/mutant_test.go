@@ -86,6 +86,9 @@ func TestDemoFindsMutants(t *testing.T) {
 			if !ok {
 				t.Fatalf("there is no mutant %s", name)
 			}
+			if !m.IsSelected() || mutants.AreSwitchedOff() {
+				t.Skip("the mutant is not selected")
+			}
 			// Refused: a client got the answer that another had displaced it.
 			if d := runDemo(t, buildWith(t, m.In(circumstance))); d.Lost+d.Duplicated+d.DoubleOwned+d.StaleReads+d.Refused == 0 {
 				t.Errorf("the demo did not find %s", name)

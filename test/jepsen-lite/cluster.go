@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -25,21 +26,22 @@ import (
 
 // cluster is the nodes under test, their network and an administrator.
 type cluster struct {
-	mesh    *mesh.Mesh
-	spaces  *netns.Net // hosts have networks of their own; nil: addresses on loopback
-	spawner *proc.Spawner
-	bin     string // the node program
-	dir     string
-	sockets string // directory of the control sockets, short as their names must be
-	control []*control.Client
-	pki     string
-	n       int
-	cells   int // that the n nodes form
-	voters  int // how many nodes of a cell vote; the others follow, as spares
-	started int // of n, so far, without the nodes of removed cells
-	clients int
-	admin   *admin.Client   // asks any node
-	each    []*admin.Client // asks one
+	mesh     *mesh.Mesh
+	spaces   *netns.Net // hosts have networks of their own; nil: addresses on loopback
+	spawner  *proc.Spawner
+	bin      string // the node program
+	dir      string
+	timeline *slog.Logger // gets the faults, and each attempt of a client to attach
+	sockets  string       // directory of the control sockets, short as their names must be
+	control  []*control.Client
+	pki      string
+	n        int
+	cells    int // that the n nodes form
+	voters   int // how many nodes of a cell vote; the others follow, as spares
+	started  int // of n, so far, without the nodes of removed cells
+	clients  int
+	admin    *admin.Client   // asks any node
+	each     []*admin.Client // asks one
 
 	// moveOfVoteFailed is set if a Replace has failed. It may have promoted the replacement without demoting the voter.
 	moveOfVoteFailed atomic.Bool
@@ -299,7 +301,12 @@ func (c *cluster) dial(ctx context.Context, i int) (*baton.Client, error) {
 			addrs[j] = "http://" + addrs[j]
 		}
 	}
-	return baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: c.pki, Network: c.network(i), Credentials: userCredentials})
+	return baton.Dial(ctx, baton.ClientConfig{
+		Addrs: addrs, PKI: c.pki, Network: c.network(i), Credentials: userCredentials,
+		OnAttempt: func(a baton.Attempt) {
+			c.timeline.Info("attempt", "client", mesh.Client(i), "session", a.Session, "at", a.Addr, "relay", a.Relay, "err", a.Err)
+		},
+	})
 }
 
 // dialPinned makes a client that connects only to node i, whatever happens to that node.

@@ -19,8 +19,8 @@ import (
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
 )
 
-// checkAll heals, reads everything once more, and runs all checks.
-func (t *torture) checkAll(ctx context.Context, r *report) {
+// checkCluster heals, reads everything once more, and runs the checks that need the cluster.
+func (t *torture) checkCluster(ctx context.Context, r *report) {
 	heal, cancel := context.WithTimeout(ctx, recoverLimit)
 	defer cancel()
 	t.say("healing")
@@ -32,6 +32,10 @@ func (t *torture) checkAll(ctx context.Context, r *report) {
 			},
 		)
 	}
+	if ctx.Err() != nil {
+		return
+	}
+	timeouts := t.countUndecided()
 	t.say("reading %d sessions", len(t.load.finished))
 	by := history.BySession(t.rec.Ops())
 	var accounts sync.WaitGroup
@@ -46,28 +50,43 @@ func (t *torture) checkAll(ctx context.Context, r *report) {
 	accounts.Wait()
 	_ = t.cluster.collectOnce(ctx)
 	r.Verify = t.verify(ctx)
+	t.histories(ctx, t.rec.Ops())
+	t.hasReadAll = ctx.Err() == nil && t.countUndecided() == timeouts
+	t.grown(ctx)
+}
+
+func (t *torture) countUndecided() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.undecided)
+}
+
+// checkRecords runs the checks that need only what the run has recorded. limit bounds each search for a linearizable order.
+func (t *torture) checkRecords(r *report, limit time.Duration) {
 	ops := t.rec.Ops()
 	t.say("checking %d operations", len(ops))
-	t.complain(check.Owners(ops, t.cluster.served(), t.cluster.nameOf())...)
-	t.histories(ctx, ops)
-	t.linear(ops)
-	t.grown(ctx)
+	t.complainOfRecords(check.Owners(ops, t.cluster.served(), t.cluster.nameOf())...)
+	t.linear(ops, limit)
 	if err := t.cluster.mesh.DropErr(); err != nil {
-		t.complain(check.Violation{Check: "harness", Detail: "the firewall: " + err.Error()})
+		t.complainOfRecords(check.Violation{Check: "harness", Detail: "the firewall: " + err.Error()})
 	}
 	r.Proofs = t.proofs()
 	for _, d := range t.cluster.died() {
-		t.complain(check.Violation{Check: "crash", Detail: d})
+		t.complainOfRecords(check.Violation{Check: "crash", Detail: d})
 	}
 }
 
-// judge returns the report. A run with cells that has ended early is not checked further.
+// judge returns the report. If ctx has ended, the run has ended early, and only its records are checked.
 func (t *torture) judge(ctx context.Context) report {
-	r := report{Seed: t.seed, Duration: t.duration.String(), Args: t.args}
-	if t.cells == 1 || len(t.violations)+len(t.undecided) == 0 && ctx.Err() == nil {
-		t.checkAll(ctx, &r)
+	r := t.newReport()
+	if ctx.Err() == nil {
+		t.checkCluster(ctx, &r)
+	}
+	if ctx.Err() == nil {
+		t.checkRecords(&r, searchLimit)
 	} else {
-		t.skipped = append(t.skipped, "the final reads and the checks of the histories, because the run has ended early")
+		t.skipped = append(t.skipped, "the final reads, because the run has ended early")
+		t.checkRecords(&r, shortSearchLimit)
 	}
 	ops, served := t.rec.Ops(), t.cluster.served()
 	t.mu.Lock()
@@ -82,7 +101,8 @@ func (t *torture) judge(ctx context.Context) report {
 	r.Violations = append([]check.Violation{}, t.violations...)
 	r.Undecided = append([]check.Violation{}, t.undecided...)
 	r.Alarms, r.LateUS = len(t.late), quantiles(t.late)
-	if ctx.Err() != nil {
+	r.TooBusy, r.DelayUS = t.tooBusy, t.delay.longestDelay().Microseconds()
+	if t.interrupted.Load() {
 		r.Undecided = append(r.Undecided, check.Violation{Check: check.Undecided, Detail: "the run was interrupted"})
 	}
 	r.Verdict = t.sumUp(r, ops)
@@ -251,14 +271,12 @@ func (t *torture) goneForGood(ctx context.Context) {
 			}
 			return err
 		})
-		if err != nil {
-			t.complain(
-				check.Violation{
-					Check:   classify("not gone", err),
-					Session: g.id,
-					Detail:  fmt.Sprintf("closed, or left to expire (%v): %v", g.expires, err),
-				},
-			)
+		switch {
+		case err == nil:
+		case g.expires:
+			t.complain(check.Violation{Check: classify("not expired", err), Session: g.id, Detail: "left to expire: " + err.Error()})
+		default:
+			t.complain(check.Violation{Check: classify("not gone", err), Session: g.id, Detail: "closed: " + err.Error()})
 		}
 	}
 }
@@ -329,7 +347,7 @@ func (t *torture) histories(ctx context.Context, ops []history.Op) {
 }
 
 // linear checks all sessions, as many at once as there are processors.
-func (t *torture) linear(ops []history.Op) {
+func (t *torture) linear(ops []history.Op, limit time.Duration) {
 	queue := make(chan []history.Op)
 	var wg sync.WaitGroup
 	for range runtime.NumCPU() {
@@ -337,7 +355,7 @@ func (t *torture) linear(ops []history.Op) {
 		go func() {
 			defer wg.Done()
 			for part := range queue {
-				t.complain(check.Linear(part, searchLimit)...)
+				t.complainOfRecords(check.Linear(part, limit)...)
 			}
 		}()
 	}

@@ -6,7 +6,7 @@
 //
 // It needs no root, starts only its own children and takes them along when it
 // ends, however it ends. Exit codes: 0 no violation, 1 it could not run, 2 wrong
-// usage, 5 a violation, 6 undecided: a check only ran out of time.
+// usage, 5 a violation, 6 undecided: a check only ran out of time, or the machine was too busy.
 package main
 
 import (
@@ -143,6 +143,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	)
 	f.BoolVar(&o.spaces, "namespaces", false, "give hosts network namespaces and a firewall, where this is root on a Linux that has them")
 	f.BoolVar(&o.inside, "inside", false, "for itself: it runs in the namespace already")
+	f.BoolVar(&o.failFast, "fail-fast", false, "end the run at its first finding, as a run with several cells does")
 	f.BoolVar(&asJSON, "json", false, "print the report as one JSON object")
 	f.BoolVar(&quiet, "q", false, "no progress on standard error")
 	if err := f.Parse(args); err != nil {
@@ -151,6 +152,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	if o.cells > 1 { // other defaults
 		o.nodes, o.clients, o.slots, o.accounts, o.think = cellSize*o.cells, 2, len(cellSlotKinds), 12, 150*time.Millisecond
 		_ = f.Parse(args) // it has succeeded before
+		o.failFast = true
 	}
 	if !quiet {
 		o.progress = stderr
@@ -201,24 +203,30 @@ func parseKinds(s string) ([]nemesis.Kind, error) {
 	return out, nil
 }
 
-// print is the report for people.
+// print is the report for people. It ends with the verdict. The page has the statistics.
 func print(w io.Writer, r report) {
-	fmt.Fprintln(w)
-	for _, f := range r.Verdict.Figures() {
-		fmt.Fprintf(w, "%-24s%s\n", f.Name, f.Value)
-	}
-	fmt.Fprintln(w)
-	printCounts(w, r)
 	fmt.Fprintln(w)
 	printFindings(w, "VIOLATION ", r.Violations)
 	printFindings(w, "", r.Undecided)
 	for _, what := range r.Skipped {
 		fmt.Fprintln(w, "left out:", what)
 	}
-	fmt.Fprintln(w, "chart and report:", r.Page)
-	fmt.Fprintln(w, r.Conclusion())
+	if r.Page != "" {
+		fmt.Fprintln(w, "chart and report:", r.Page)
+	}
 	if !r.OK {
 		fmt.Fprintf(w, "Data and logs are in %s. To repeat the run:\n%s\n", r.Dir, replay(r))
+	} else if r.Verdict.exceedsBound() {
+		fmt.Fprintf(
+			w,
+			"A wait was above its bound. The tester held packets for up to %d ms, and %s/clients.log has the clients' attempts.\n",
+			r.DelayUS/1000,
+			r.Dir,
+		)
+	}
+	fmt.Fprintf(w, "\n%s\n", r.Conclusion())
+	for _, f := range r.Verdict.Figures() {
+		fmt.Fprintf(w, "%-24s%s\n", f.Name, f.Value)
 	}
 }
 
@@ -230,66 +238,4 @@ func printFindings(w io.Writer, prefix string, findings []check.Violation) {
 	if len(findings) > most {
 		fmt.Fprintf(w, "… and %d more\n", len(findings)-most)
 	}
-}
-
-// printCounts says how much was done.
-func printCounts(w io.Writer, r report) {
-	c := r.Counts
-	fmt.Fprintf(w, "seed %d, %d ms, %d faults\n", r.Seed, r.DurationUS/1000, len(r.Spans))
-	fmt.Fprintf(w, "%d sessions over %d epochs, %d operations: %d writes acknowledged, %d unknown, %d failed; %d reads, %d under leases\n",
-		r.Sessions, r.Epochs, r.Ops, c.Acked, c.Unknown, c.Failed, c.Reads, r.Leased)
-	fmt.Fprintf(w, "%d Redis keys: %d writes acknowledged, %d unknown; %d reads; lost %d, duplicated %d\n",
-		r.Keys, r.KeyCounts.Acked, r.KeyCounts.Unknown, r.KeyCounts.Reads, r.KeyCounts.Lost, r.KeyCounts.Duplicated)
-	if h := r.HTTP; h != nil {
-		fmt.Fprintf(
-			w,
-			"%d journals over HTTP, %d app processes: %d calls acknowledged, %d unknown, %d rolled back; %d reads; lost %d, duplicated %d\n",
-			h.Journals,
-			h.Apps,
-			h.Acked,
-			h.Unknown,
-			h.Failed,
-			h.Reads,
-			h.Lost,
-			h.Duplicated,
-		)
-		fmt.Fprintf(
-			w,
-			"%d HTTP retries, %d repeated keys; %d tasks and alarms of apps; %d server-sent events, %d of them gaps\n",
-			h.Retries,
-			h.Repeats,
-			h.Settled,
-			h.Events,
-			h.Gaps,
-		)
-	}
-	if o := r.Overload; o != nil {
-		fmt.Fprintf(w, "overload: %d calls served at once; %d of Go clients and %d over HTTP refused, %d of those retried\n",
-			o.Served, o.RefusedGo, o.RefusedHTTP, o.Retried)
-	}
-	fmt.Fprintf(w, "%d short lives; %d thefts tried\n", r.Tally.Lives, sum(r.Tally.Thefts))
-	fmt.Fprintf(w, "%d messages between sessions, %d of them returned; %d results of tasks, %d tasks cancelled; %d alarms retried\n",
-		r.Bank.Sent, r.Bank.Returned, r.Bank.Results, r.Bank.Cancelled, r.Bank.Retried)
-	fmt.Fprintf(w, "streams: %d messages taken, %d received; closed as %v\n", r.Streams.Taken, r.Streams.Received, r.Streams.Closed)
-	fmt.Fprintf(w, "latency p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",
-		float64(r.LatencyUS.P50)/1e3, float64(r.LatencyUS.P99)/1e3, float64(r.LatencyUS.Max)/1e3)
-	fmt.Fprintf(w, "%d alarms, late by p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",
-		r.Alarms, float64(r.LateUS.P50)/1e3, float64(r.LateUS.P99)/1e3, float64(r.LateUS.Max)/1e3)
-	fmt.Fprintf(w, "%d nodes were fenced because their processes had ended\n", r.Proofs)
-	fmt.Fprintf(
-		w,
-		"%d records of who owned a session compared; state hashes of %d nodes compared\n",
-		r.OwnershipIntervals,
-		len(r.Verify.Hashes),
-	)
-	fmt.Fprintf(w, "goroutines %d before, %d after; heap %.1f and %.1f MB; of the clients %d and %d goroutines\n",
-		r.Size.Before.Goroutines, r.Size.After.Goroutines, float64(r.Size.Before.HeapBytes)/1e6, float64(r.Size.After.HeapBytes)/1e6,
-		r.Size.ClientsBefore, r.Size.ClientsAfter)
-}
-
-func sum(counts map[string]int) (n int) {
-	for _, c := range counts {
-		n += c
-	}
-	return n
 }

@@ -54,8 +54,7 @@ func tryMutant(t *testing.T, bin, faults, seed, duration string, more ...string)
 // seedsMax is how many runs a mutant gets to show itself in: faults hit by chance.
 const seedsMax = 3
 
-// TestMutants: the product as it is passes, and the same source with one rule
-// taken out does not.
+// TestMutants: a run reports the expected violation for each mutant whose checker is jepsen-lite.
 func TestMutants(t *testing.T) {
 	if os.Getenv(mutants.EnvRun) == "" || raceDetector {
 		t.Skip("builds and runs clusters for minutes: make mutants-jepsen")
@@ -64,63 +63,31 @@ func TestMutants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
-	all := []string{staleCache.Nemesis}
-	var visible []mutants.Mutant
-	for _, m := range mutants.All {
-		if m.Nemesis != "" && m.IsSelected() {
-			visible = append(visible, m)
-			all = append(all, m.Nemesis)
+	for _, m := range append(slices.Clone(mutants.All), staleCache) {
+		if m.Nemesis == "" || !m.IsSelected() {
+			continue
 		}
-	}
-	good := filepath.Join(dir, "node")
-	if err := buildNode(t.Context(), root, good, ""); err != nil {
-		t.Fatal(err)
-	}
-	code, r := tryMutant(t, good, strings.Join(all, ","), "1", "20s")
-	if code != exitOK {
-		t.Fatalf("the product itself: %v", slices.Concat(r.Violations, r.Undecided))
-	}
-	t.Logf("the product: %d operations, %d sessions, %d epochs, no violation; HTTP: %+v", r.Ops, r.Sessions, r.Epochs, r.HTTP)
-	for _, m := range visible {
 		t.Run(m.Name, func(t *testing.T) {
 			if strings.Contains(m.Nemesis, "app-") {
 				requireSDK(t)
 			}
-			bin := filepath.Join(dir, "mutant")
-			if err := buildNode(t.Context(), root, bin, plant(t, root, m)); err != nil {
+			var overlay string
+			flags := []string{"--fail-fast"}
+			switch {
+			case mutants.AreSwitchedOff():
+			case m.Name == staleCache.Name:
+				flags = append(flags, "--sdk", mutateSDK(t, m.Edits))
+			default:
+				overlay = plant(t, root, m)
+			}
+			if m.Nemesis == mutants.GrowByCells {
+				flags = append(flags, "--cells", "3", "--faults", "all")
+			}
+			bin := filepath.Join(t.TempDir(), "node")
+			if err := buildNode(t.Context(), root, bin, overlay); err != nil {
 				t.Fatal(err)
 			}
-			catchMutant(t, m, bin)
-		})
-	}
-	if staleCache.IsSelected() {
-		t.Run(staleCache.Name, func(t *testing.T) {
-			catchMutant(t, staleCache, good, "--sdk", mutateSDK(t, staleCache.Edits))
-		})
-	}
-}
-
-// TestCellMutants: a run with cells finds each mutant of their invariants.
-func TestCellMutants(t *testing.T) {
-	if os.Getenv(mutants.EnvRun) == "" || raceDetector {
-		t.Skip("builds and runs clusters for minutes: make mutants-jepsen")
-	}
-	root, err := proc.Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	bin := filepath.Join(t.TempDir(), "mutant")
-	for _, m := range mutants.All {
-		if !m.Cells || !m.IsSelected() {
-			continue
-		}
-		t.Run(m.Name, func(t *testing.T) {
-			if err := buildNode(t.Context(), root, bin, plant(t, root, m)); err != nil {
-				t.Fatal(err)
-			}
-			m.Nemesis = "all"
-			catchMutant(t, m, bin, "--cells", "3")
+			catchMutant(t, m, bin, flags...)
 		})
 	}
 }
@@ -138,25 +105,37 @@ func plant(t *testing.T, root string, m mutants.Mutant) (overlay string) {
 	return overlay
 }
 
-// catchMutant fails unless a run with one of seedsMax seeds fails. A mutant that makes the cluster hang leaves the run undecided.
+// catchMutant fails unless a run with one of seedsMax seeds reports the mutant's complaint. If the mutants are switched off,
+// the first run must pass instead.
 func catchMutant(t *testing.T, m mutants.Mutant, bin string, more ...string) {
 	t.Helper()
 	for seed := 1; seed <= seedsMax; seed++ {
-		code, r := tryMutant(t, bin, m.Nemesis, strconv.Itoa(seed), "15s", more...)
-		if code == exitViolation {
-			t.Logf("%s: caught with seed %d, %s: %v", m.Fault, seed, r.Conclusion(), r.Violations[0])
-			_ = os.RemoveAll(r.Dir)
+		_, r := tryMutant(t, bin, m.Nemesis, strconv.Itoa(seed), "15s", more...)
+		findings := slices.Concat(r.Violations, r.Undecided)
+		if mutants.AreSwitchedOff() {
+			if !r.OK {
+				t.Errorf("without the mutant: %v", findings)
+			}
 			return
 		}
+		for _, v := range r.Violations {
+			if line := m.FindComplaint(v.String()); line != "" {
+				t.Logf("caught with seed %d: %s", seed, line)
+				_ = os.RemoveAll(r.Dir)
+				return
+			}
+		}
+		t.Logf("seed %d: %s %v", seed, r.Conclusion(), findings)
 	}
-	t.Errorf("survives: %s", m.Fault)
+	t.Errorf("no run has reported %q, although %s", m.Complaint, m.Fault)
 }
 
 // staleCache is a mutant of the built SDK. Its files are relative to the SDK's directory.
 var staleCache = mutants.Mutant{
-	Name:    "app-ignores-version",
-	Fault:   "an app runs a handler on its latest cached state, whatever the version",
-	Nemesis: "app-deploy,app-kill,migrate",
+	Name:      "app-ignores-version",
+	Fault:     "an app runs a handler on its latest cached state, whatever the version",
+	Nemesis:   "app-deploy,app-kill,migrate",
+	Complaint: `^(lost|duplicated): session journal:`,
 	Edits: []mutants.Edit{
 		{File: "dist/cache.js", Old: "entry.version === version", New: "true"},
 		{File: "dist/cache.js", Old: " || this.get(session, version)", New: ""},

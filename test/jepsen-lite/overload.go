@@ -73,14 +73,17 @@ func (t *torture) runOverload(ctx context.Context) *overloadCounts {
 		})
 	}
 	wg.Wait()
+	if ctx.Err() != nil {
+		return &o.totals
+	}
 	if !o.totals.isEnough() {
-		t.complain(check.Violation{Check: "overload", Detail: fmt.Sprintf("too few calls were shed: %+v", o.totals)})
+		t.complain(check.Violation{Check: "no shedding", Detail: fmt.Sprintf("too few calls were shed: %+v", o.totals)})
 	}
 	after, errAfter := t.cluster.incarnations(ctx)
 	if err := errors.Join(errBefore, errAfter); err != nil {
 		t.complain(check.Violation{Check: check.Undecided, Detail: "the nodes' states around the overload: " + err.Error()})
 	} else if !maps.Equal(before, after) {
-		t.complain(check.Violation{Check: "overload", Detail: fmt.Sprintf("a node was fenced: %v became %v", before, after)})
+		t.complain(check.Violation{Check: "false alarm", Detail: fmt.Sprintf("a node was fenced: %v became %v", before, after)})
 	}
 	t.say("the overload has ended")
 	return &o.totals

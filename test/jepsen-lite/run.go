@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -40,6 +41,7 @@ type options struct {
 	dir      string // keep everything here; empty: a directory that goes, if the run passes
 	spaces   bool   // hosts have network namespaces of their own, and a firewall
 	inside   bool   // this is the process in the namespace
+	failFast bool   // the first finding ends the run
 	skipped  []string
 	page     string   // file of the report as a page
 	args     []string // what else has to be given to draw the same run again
@@ -78,9 +80,11 @@ type report struct {
 	Spans              []nemesis.Span    `json:"spans"`
 	Verify             admin.Verdict     `json:"verify"`
 	Violations         []check.Violation `json:"violations"`
-	Undecided          []check.Violation `json:"undecided"`      // checks that ran out of time
-	Dir                string            `json:"dir,omitempty"`  // data and logs
-	Page               string            `json:"page,omitempty"` // the report as a page
+	Undecided          []check.Violation `json:"undecided"`          // checks that ran out of time
+	DelayUS            int64             `json:"delay_us"`           // the longest delay of a packet in the tester
+	TooBusy            string            `json:"too_busy,omitempty"` // why the run has given up on this machine
+	Dir                string            `json:"dir,omitempty"`      // data and logs
+	Page               string            `json:"page,omitempty"`     // the report as a page
 }
 
 // limits of what comes after the load, so that a run always ends.
@@ -91,19 +95,24 @@ const (
 	verifyLimit  = 30 * time.Second
 	searchLimit  = 5 * time.Minute // of Porcupine for one key: a hang's limit, for slow machines too
 	collectEvery = 500 * time.Millisecond
+
+	shortSearchLimit = 2 * time.Second // in a run that has ended early
 )
 
 // torture is one run.
 type torture struct {
 	options
-	cluster *cluster
-	rec     *history.Recorder
-	load    *load
-	keys    *keyLoad
-	http    *httpLoad // nil if no apps can run
-	bank    *bank.Bank
-	talks   *talkLoad
-	abort   func() // ends the load of a run with cells at its first violation
+	cluster  *cluster
+	rec      *history.Recorder
+	load     *load
+	keys     *keyLoad
+	http     *httpLoad // nil if no apps can run
+	bank     *bank.Bank
+	talks    *talkLoad
+	delay    delayMeter
+	endEarly func() // ends the faults, the load and the final reads
+	// hasReadAll is set once each session has been read after the healing.
+	hasReadAll bool
 
 	// interrupted is set when a signal has ended the run. Checks fail from then on, which means nothing.
 	interrupted atomic.Bool
@@ -111,6 +120,8 @@ type torture struct {
 	mu         sync.Mutex
 	violations []check.Violation
 	undecided  []check.Violation
+	hasEnded   bool   // endEarly was called
+	tooBusy    string // see report.TooBusy
 	demands    []demand
 	faults     []nemesis.Event
 	spans      []nemesis.Span
@@ -121,21 +132,43 @@ type torture struct {
 	late       []time.Duration // how late alarms have run
 }
 
-func (t *torture) complain(v ...check.Violation) {
-	if t.interrupted.Load() {
-		return
-	}
+// complain records the findings of a check on the running cluster. A deadline that was missed on a busy machine is
+// undecided, and ends the run. An early end cancels such checks, so what they find afterwards means nothing.
+func (t *torture) complain(findings ...check.Violation) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, v := range v {
-		if v.Check == check.Undecided {
-			t.undecided = append(t.undecided, v)
-			t.say("%s", v)
-		} else {
-			t.violations = append(t.violations, v)
-			t.say("VIOLATION %s", v)
+	if t.hasEnded || t.interrupted.Load() {
+		return
+	}
+	for _, v := range findings {
+		if excuse := t.delay.excuse(); excuse != "" && slices.Contains(deadlineChecks, v.Check) {
+			t.tooBusy, v.Check = excuse, check.Undecided
 		}
-		t.abort()
+		t.addFinding(v)
+		if t.tooBusy != "" || t.failFast {
+			t.hasEnded = true
+			t.endEarly()
+		}
+	}
+}
+
+// complainOfRecords records the findings of a check on histories or logs. They also count after an early end.
+func (t *torture) complainOfRecords(findings ...check.Violation) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, v := range findings {
+		t.addFinding(v)
+	}
+}
+
+// addFinding records and prints a finding. t.mu is held.
+func (t *torture) addFinding(v check.Violation) {
+	if v.Check == check.Undecided {
+		t.undecided = append(t.undecided, v)
+		t.say("%s", v)
+	} else {
+		t.violations = append(t.violations, v)
+		t.say("VIOLATION %s", v)
 	}
 }
 
@@ -143,6 +176,7 @@ func (t *torture) recordFault(e nemesis.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.faults = append(t.faults, e)
+	t.cluster.timeline.Info("fault", "what", e.What)
 	t.say("%s", e.What)
 }
 
@@ -156,10 +190,7 @@ func (t *torture) say(format string, args ...any) {
 	if t.progress == nil {
 		return
 	}
-	at := time.Duration(0)
-	if t.rec != nil {
-		at = time.Duration(t.rec.Now())
-	}
+	at := time.Duration(t.rec.Now())
 	fmt.Fprintf(t.progress, "%7d ms  %s\n", at.Milliseconds(), fmt.Sprintf(format, args...))
 }
 
@@ -174,18 +205,65 @@ func run(ctx context.Context, o options) (report, error) {
 	if o.node, err = nodeProgram(ctx, o.node, dir); err != nil {
 		return report{}, err
 	}
-	t := &torture{options: o, abort: func() {}}
+	running, endEarly := context.WithCancel(ctx)
+	defer endEarly()
+	t := &torture{options: o, rec: history.NewRecorder(), endEarly: endEarly}
+	defer context.AfterFunc(ctx, func() { t.interrupted.Store(true) })()
+	onStarved := func() {
+		t.complain(check.Violation{Check: check.Undecided, Detail: "no deadline can be judged on this machine"})
+	}
+	if err := t.delay.start(running, onStarved); err != nil {
+		return report{}, err
+	}
+	r, err := t.setUpAndRun(running, dir)
+	if err != nil {
+		if r, err = t.excuseSetup(err); err != nil {
+			return report{}, err
+		}
+	} else {
+		err = errors.Join(t.writePage(&r, dir), t.keepHistories(r, dir))
+	}
+	if o.dir != "" || !r.OK || r.Verdict.exceedsBound() {
+		r.Dir = dir
+		remove = func() {}
+	}
+	return r, errors.Join(err, ctx.Err())
+}
+
+func (t *torture) newReport() report {
+	return report{Seed: t.seed, Duration: t.duration.String(), Args: t.args}
+}
+
+// excuseSetup returns an undecided report if the setup has failed on a busy machine, and otherwise the setup's error.
+func (t *torture) excuseSetup(err error) (report, error) {
+	r := t.newReport()
+	if r.TooBusy = t.delay.excuse(); r.TooBusy == "" {
+		return r, err
+	}
+	r.Undecided = []check.Violation{{Check: check.Undecided, Detail: "the setup has not finished: " + err.Error()}}
+	r.Verdict = verdict{Result: undecided, Unchecked: true}
+	return r, nil
+}
+
+// setUpAndRun starts the cluster in dir, runs load and faults, and judges. It fails only in the setup.
+func (t *torture) setUpAndRun(ctx context.Context, dir string) (_ report, err error) {
+	o := t.options
 	boot, cancel := context.WithTimeout(ctx, bootLimit)
 	defer cancel()
 	if t.cluster, err = newCluster(boot, o.node, dir, o.nodes, o.cells, o.clients, o.seed, o.spaces); err != nil {
 		return report{}, err
 	}
 	defer t.cluster.close()
+	timeline, err := os.Create(filepath.Join(dir, "clients.log"))
+	if err != nil {
+		return report{}, err
+	}
+	defer timeline.Close()
+	t.cluster.timeline = slog.New(slog.NewTextHandler(timeline, nil))
 	t.size.ClientsBefore = clientGoroutines()
 	if _, t.size.Before, err = t.cluster.sizes(boot); err != nil {
 		return report{}, err
 	}
-	t.rec = history.NewRecorder()
 	err = t.dialAll(boot)
 	defer t.load.closeClients()
 	if err != nil {
@@ -217,16 +295,10 @@ func run(ctx context.Context, o options) (report, error) {
 	} else {
 		t.say("seed %d: %d cells, %d clients, %d slots", o.seed, o.cells, o.clients, o.slots)
 	}
-	defer context.AfterFunc(ctx, func() { t.interrupted.Store(true) })()
 	t.torment(ctx, plan)
 	r := t.judge(ctx)
 	r.Plan = plan
-	if o.dir != "" || !r.OK {
-		r.Dir = dir
-		remove = func() {}
-	}
-	err = t.writePage(&r, dir)
-	return r, errors.Join(err, t.keepHistories(r, dir), ctx.Err())
+	return r, nil
 }
 
 // drawPlan returns the faults of a run with one cell.
@@ -356,9 +428,6 @@ func (t *torture) dialAll(ctx context.Context) error {
 func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 	span, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if t.cells > 1 {
-		t.abort = cancel
-	}
 	collecting, stop := context.WithCancel(ctx)
 	defer stop()
 	var wg, collector sync.WaitGroup

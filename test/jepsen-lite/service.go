@@ -21,7 +21,8 @@ import (
 // reports the longest wait.
 
 const (
-	// serviceLimit is twelve times the time that P11 allows with the nodes' profile.
+	// serviceTime is what P11 allows with the nodes' profile, and serviceLimit the wait at which a run fails.
+	serviceTime  = 5 * time.Second
 	serviceLimit = time.Minute
 	// serviceKey is written in each session. No other check reads this key.
 	serviceKey = "service"
@@ -31,6 +32,7 @@ const (
 
 // demand is a time in which one fault of a minority was the only fault, and at whose end all sessions were written.
 type demand struct {
+	fault    nemesis.Kind
 	from, to int64
 	wait     time.Duration // for those writes
 }
@@ -49,7 +51,7 @@ func (t *torture) demandService(ctx context.Context, f nemesis.Fault, since int6
 	if ctx.Err() != nil {
 		return
 	}
-	d := demand{from: since, to: t.rec.Now()}
+	d := demand{fault: f.Kind, from: since, to: t.rec.Now()}
 	d.wait = time.Duration(d.to - begun)
 	t.mu.Lock()
 	t.demands = append(t.demands, d)

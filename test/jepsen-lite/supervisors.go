@@ -107,7 +107,7 @@ func (t *torture) proofs() (n int) {
 	for _, text := range logs {
 		proofs, bad := falseProofs(text)
 		n += proofs
-		t.complain(bad...)
+		t.complainOfRecords(bad...)
 	}
 	return n
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
+	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 )
 
 // result is how a run has ended.
@@ -25,7 +26,7 @@ const (
 
 var exitCodes = map[result]int{passed: exitOK, undecided: exitUndecided, violated: exitViolation}
 
-// verdict has the figures with which a report begins.
+// verdict has the figures with which a report ends.
 type verdict struct {
 	Result        result `json:"result"`
 	Partitions    int    `json:"partitions"`
@@ -33,17 +34,21 @@ type verdict struct {
 	OwnedTwice    int    `json:"sessions_owned_twice"`
 	WritesLost    int    `json:"writes_lost"`
 	WritesDoubled int    `json:"writes_doubled"`
+	// Unchecked is set if some sessions could not be read in the end, so that the four figures above are lower bounds.
+	Unchecked bool `json:"unchecked"`
 	// LongestWaitMS is the longest wait of a Go client for a write, also while no majority worked.
 	LongestWaitMS int64 `json:"longest_wait_ms"`
 	// Demands counts the faults of a minority during which all sessions had to take a write.
 	Demands int `json:"service_demands"`
-	// MinorityWaitMS is the longest wait for a write during those faults.
-	MinorityWaitMS int64 `json:"minority_wait_ms"`
+	// MinorityWaitMS is the longest wait for a write during those faults, and MinorityFault the fault of that wait.
+	MinorityWaitMS int64        `json:"minority_wait_ms"`
+	MinorityFault  nemesis.Kind `json:"minority_fault,omitempty"`
 }
 
 // sumUp returns the verdict on a report whose other fields are set. t.mu is held.
 func (t *torture) sumUp(r report, ops []history.Op) verdict {
 	v := judgeFindings(r)
+	v.Unchecked = !t.hasReadAll
 	for _, s := range t.spans {
 		if s.Kind.IsPartition() {
 			v.Partitions++
@@ -52,7 +57,9 @@ func (t *torture) sumUp(r report, ops []history.Op) verdict {
 	writes := t.load.writesOf(ops)
 	v.Demands = len(t.demands)
 	for _, d := range t.demands {
-		v.MinorityWaitMS = max(v.MinorityWaitMS, d.wait.Milliseconds(), longestWait(writes, d.from, d.to).Milliseconds())
+		if wait := max(d.wait, longestWait(writes, d.from, d.to)).Milliseconds(); wait >= v.MinorityWaitMS {
+			v.MinorityWaitMS, v.MinorityFault = wait, d.fault
+		}
 	}
 	v.LongestWaitMS = max(v.MinorityWaitMS, longestWait(writes, 0, math.MaxInt64).Milliseconds())
 	return v
@@ -98,17 +105,34 @@ type figure struct{ Name, Value string }
 
 // Figures returns the verdict's lines, for the terminal and for the page.
 func (v verdict) Figures() []figure {
-	wait := fmt.Sprintf("%d ms", v.LongestWaitMS)
-	if v.Demands > 0 {
-		wait += fmt.Sprintf("; %d ms in the %d faults that hit only a minority", v.MinorityWaitMS, v.Demands)
-	}
 	return []figure{
 		{"partitions", fmt.Sprint(v.Partitions)},
-		{"sessions lost", fmt.Sprint(v.SessionsLost)},
-		{"sessions owned twice", fmt.Sprint(v.OwnedTwice)},
-		{"writes lost or doubled", fmt.Sprint(v.WritesLost + v.WritesDoubled)},
-		{"longest wait", wait},
+		{"sessions lost", v.formatCount(v.SessionsLost)},
+		{"sessions owned twice", v.formatCount(v.OwnedTwice)},
+		{"writes lost or doubled", v.formatCount(v.WritesLost + v.WritesDoubled)},
+		{"longest wait", v.formatWait()},
 	}
+}
+
+func (v verdict) formatCount(n int) string {
+	switch {
+	case !v.Unchecked:
+		return fmt.Sprint(n)
+	case n == 0:
+		return "not checked"
+	}
+	return fmt.Sprint("at least ", n)
+}
+
+// exceedsBound reports whether a write has waited longer than P11 allows.
+func (v verdict) exceedsBound() bool { return v.MinorityWaitMS > serviceTime.Milliseconds() }
+
+func (v verdict) formatWait() string {
+	if v.Demands == 0 {
+		return "not checked: only the fault of a minority has a bound"
+	}
+	return fmt.Sprintf("%d ms, in the fault %s (documented: %d ms; the run fails at %d ms)",
+		v.MinorityWaitMS, v.MinorityFault, serviceTime.Milliseconds(), serviceLimit.Milliseconds())
 }
 
 // Conclusion returns the result in one sentence.
@@ -117,10 +141,17 @@ func (r report) Conclusion() string {
 	case violated:
 		return fmt.Sprintf("FAILED: violations: %d", len(r.Violations))
 	case undecided:
+		if r.TooBusy != "" {
+			return "UNDECIDED: " + r.TooBusy
+		}
 		return fmt.Sprintf("UNDECIDED: no violation was found, but checks ran out of time: %d", len(r.Undecided))
 	}
-	return "OK: no violation"
+	return fmt.Sprintf("OK: no violation in %d faults", len(r.Spans))
 }
+
+// deadlineChecks fail if something does not happen in time. A busy machine can cause that. All other checks are about
+// safety, and their violations count on any machine.
+var deadlineChecks = []string{check.Undecided, "no service", "no shedding", "false alarm", "not expired", "stalled alarm", "app", "growth"}
 
 // classify returns the name under which to report that a check has failed with err.
 func classify(name string, err error) string {

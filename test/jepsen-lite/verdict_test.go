@@ -47,9 +47,9 @@ func TestVerdict(t *testing.T) {
 		var out bytes.Buffer
 		print(&out, r)
 		text := strings.Join(strings.Fields(out.String()), " ")
-		begin := fmt.Sprintf("partitions 0 sessions lost %d sessions owned twice %d writes lost or doubled %d longest wait 0 ms",
-			tc.want.SessionsLost, tc.want.OwnedTwice, tc.want.WritesLost+tc.want.WritesDoubled)
-		if !strings.HasPrefix(text, begin) || strings.Contains(text, "VIOLATION") != (tc.code == 5) ||
+		end := fmt.Sprintf("partitions 0 sessions lost %d sessions owned twice %d writes lost or doubled %d longest wait %s",
+			tc.want.SessionsLost, tc.want.OwnedTwice, tc.want.WritesLost+tc.want.WritesDoubled, tc.want.formatWait())
+		if !strings.HasSuffix(text, end) || strings.Contains(text, "VIOLATION") != (tc.code == 5) ||
 			strings.Contains(text, "UNDECIDED") != (tc.code == 6) {
 			t.Errorf("the report reads:\n%s", &out)
 		}
@@ -105,5 +105,49 @@ func TestLongestWait(t *testing.T) {
 	writes := []history.Op{{Call: 0, Return: 50}, {Call: 45, Return: 65}, {Call: 100, Return: 200}}
 	if got := longestWait(writes, 40, 70); got != 20 {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestUnreadSessionsAreNotChecked(t *testing.T) {
+	figures := verdict{Unchecked: true, OwnedTwice: 2}.Figures()
+	if lost, twice := figures[1].Value, figures[2].Value; lost != "not checked" || twice != "at least 2" {
+		t.Errorf("the verdict reads %v", figures)
+	}
+}
+
+func TestBusyMachineExcusesOnlyDeadlines(t *testing.T) {
+	for _, tc := range []struct {
+		check      string
+		delay, ago time.Duration
+		want       result
+	}{
+		{"no service", delayMax, 0, violated},
+		{"no service", 2 * delayMax, 0, undecided},
+		{"no service", 2 * delayMax, 2 * serviceLimit, violated},
+		{"two owners", time.Minute, 0, violated},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			run := &torture{endEarly: func() {}}
+			run.delay.record(tc.delay)
+			time.Sleep(tc.ago)
+			run.complain(check.Violation{Check: tc.check})
+			got := judgeFindings(report{Violations: run.violations, Undecided: run.undecided}).Result
+			if got != tc.want || run.hasEnded != (got == undecided) {
+				t.Errorf("%+v: the run is %s; it has ended early: %t", tc, got, run.hasEnded)
+			}
+		})
+	}
+}
+
+func TestOnlyALastingDelayIsStarvation(t *testing.T) {
+	for delay, want := range map[time.Duration]bool{time.Millisecond: false, 2 * starvedDelay: true} {
+		var m delayMeter
+		m.record(5 * time.Second)
+		for m.mean == 0 {
+			m.record(delay)
+		}
+		if m.isStarved() != want {
+			t.Errorf("after one stall and delays of %v, the mean is %v", delay, m.mean)
+		}
 	}
 }

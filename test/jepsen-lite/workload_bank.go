@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -44,11 +45,15 @@ func (t *torture) finalBank(ctx context.Context) bank.Counts {
 	if err == nil {
 		counts, err = t.bank.Settle(ctx, c)
 	}
-	if err != nil {
+	if errors.Is(err, errAlarmStalled) {
+		t.complain(check.Violation{Check: "stalled alarm", Detail: err.Error()})
+	} else if err != nil {
 		t.complain(check.Violation{Check: classify("bank", err), Detail: err.Error()})
 	}
 	return counts
 }
+
+var errAlarmStalled = errors.New("its recurring alarm has stalled")
 
 // checkTicks fails unless each account's recurring alarm has run since before.
 func (t *torture) checkTicks(ctx context.Context, before []int) error {
@@ -60,7 +65,7 @@ func (t *torture) checkTicks(ctx context.Context, before []int) error {
 		after[i] -= before[i]
 	}
 	if i := slices.Index(after, 0); i >= 0 {
-		return fmt.Errorf("the recurring alarm of %s has stalled", t.bank.ID(i))
+		return fmt.Errorf("%s: %w", t.bank.ID(i), errAlarmStalled)
 	}
 	return nil
 }

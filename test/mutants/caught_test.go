@@ -5,7 +5,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 )
 
 // The simulation must find a fault with these seeds, in so many virtual hours each.
@@ -20,52 +19,61 @@ type checkerRun struct {
 	env       []string
 }
 
-// checkerRuns returns the runs for m, except those of jepsen-lite, which is a module of its own.
-func checkerRuns(m Mutant) (runs []checkerRun) {
+// checkerOf returns the run for a mutant whose checker is a test or the simulation.
+func checkerOf(m Mutant) checkerRun {
 	if m.Test != "" {
-		runs = append(runs, checkerRun{m.Package, m.Test, nil})
+		return checkerRun{m.Package, m.Test, nil}
 	}
-	if m.Storm != "" {
-		runs = append(runs, checkerRun{"test/sim", "TestSim", []string{
-			"BATON_SIM_GRADE=light",
-			"BATON_SIM_SEEDS=" + cmp.Or(m.StormSeeds, simSeeds),
-			"BATON_SIM_HOURS=" + stormHours,
-			"BATON_SIM_FAULTS=" + m.Storm,
-		}})
-	}
-	if m.Cells {
-		// The run without faults comes first. It is the stricter one: no call may fail, and no live state may be lost.
-		const withAndWithoutFaults = "TestCellsGrowAndShrink(Unnoticed)?"
-		runs = append(runs, checkerRun{"test/sim", withAndWithoutFaults, []string{"BATON_SIM_SEEDS=" + simSeeds}})
-	}
-	return runs
+	return checkerRun{"test/sim", "TestSim", []string{
+		"BATON_SIM_GRADE=light",
+		"BATON_SIM_SEEDS=" + cmp.Or(m.StormSeeds, simSeeds),
+		"BATON_SIM_HOURS=" + stormHours,
+		"BATON_SIM_FAULTS=" + m.Storm,
+	}}
 }
 
-// TestCaught plants each mutant, and runs the checkers that must find it.
+// TestCaught plants each mutant, and runs its checker. jepsen-lite is a module of its own, and tests its mutants itself.
 func TestCaught(t *testing.T) {
 	if os.Getenv(EnvRun) == "" {
 		t.Skip("tests the checkers for many minutes: make mutants")
 	}
 	r := newRunner(t)
 	for _, m := range All {
-		if !m.IsSelected() {
+		if !m.IsSelected() || m.Nemesis != "" {
 			continue
 		}
-		for _, run := range checkerRuns(m) {
-			t.Run(m.Name, func(t *testing.T) {
+		t.Run(m.Name, func(t *testing.T) {
+			if m.Package != "lab/demo" { // real nodes run alone
 				t.Parallel()
-				began := time.Now()
-				failure, _, err := r.Test(m, run.pkg, run.env, "-test.run", runPattern(run.test), "-test.timeout", "20m")
-				switch {
-				case err != nil:
-					t.Fatal(err)
-				case failure == "":
-					t.Errorf("%s does not notice that %s", run.test, m.Fault)
-				default:
-					t.Logf("%s: %s after %.0f s", m.Invariant, failure, time.Since(began).Seconds())
+			}
+			run, planted := checkerOf(m), m
+			if AreSwitchedOff() {
+				planted = Mutant{}
+			}
+			failure, out, err := r.Test(
+				planted,
+				run.pkg,
+				run.env,
+				"-test.run",
+				runPattern(run.test),
+				"-test.timeout=1h",
+				"-test.parallel=1",
+			)
+			switch complaint := m.FindComplaint(string(out)); {
+			case err != nil:
+				t.Fatal(err)
+			case AreSwitchedOff():
+				if failure != "" {
+					t.Errorf("%s fails without the mutant:\n%s", run.test, out)
 				}
-			})
-		}
+			case failure == "":
+				t.Errorf("%s does not notice that %s", run.test, m.Fault)
+			case complaint == "":
+				t.Errorf("%s fails, but not with %q:\n%s", run.test, m.Complaint, out)
+			default:
+				t.Logf("%s: %.200s", m.Invariant, complaint)
+			}
+		})
 	}
 }
 

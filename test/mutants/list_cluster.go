@@ -8,6 +8,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a server promises what it has agreed to fence",
 		Package:   "cluster/lease",
 		Test:      "TestExplore",
+		Complaint: `served under a lease after the fence`,
 		Edits: []Edit{
 			{
 				"cluster/lease/server.go",
@@ -22,6 +23,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a server that has restarted withdraws at once",
 		Package:   "cluster/lease",
 		Test:      "TestExplore",
+		Complaint: `served under a lease after the fence`,
 		Edits: []Edit{
 			{"cluster/lease/server.go", "quiet: now + bound, bound: bound}", "quiet: now, bound: bound}"},
 		},
@@ -32,6 +34,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a worker is fenced while it holds a lease from former voters",
 		Package:   "cluster/lease",
 		Test:      "TestExplore/voters_change_under_a_lease",
+		Complaint: `served under a lease after the fence`,
 		Edits: []Edit{
 			{
 				"cluster/lease/poll.go",
@@ -46,7 +49,7 @@ var clusterMutants = []Mutant{
 		Fault:     "an owner that only the leader has lost is fenced while it holds its lease",
 		Package:   "test/sim",
 		Test:      "TestOwnerThatOnlyTheLeaderLostReadsNothingStale",
-		Nemesis:   "estrange",
+		Complaint: `a stale reader read`,
 		Edits: []Edit{
 			{
 				"director/detect.go",
@@ -56,10 +59,32 @@ var clusterMutants = []Mutant{
 		},
 	},
 	{
+		Name:      "owner-never-fenced",
+		Invariant: "P11",
+		Fault:     "the sessions of an isolated node get no new owner",
+		Nemesis:   "isolate",
+		Complaint: `^no service: `,
+		Edits: []Edit{
+			{"director/detect.go", "\twhy := sus.why\n", "\twhy := sus.why\n\tif !sus.ended {\n\t\treturn\n\t}\n"},
+		},
+	},
+	{
+		Name:      "silent-link-ignored",
+		Invariant: "P11",
+		Fault:     "a follower that has lost one direction of its link to the leader is not cut off",
+		Package:   "cluster/contact",
+		Test:      "TestVerdicts",
+		Complaint: `cut off \[\], .* want cut off \[b\]`,
+		Edits: []Edit{
+			{"cluster/contact/contact.go", "CutOff: t.hasStruckOut() || t.starvedRounds >= starvedRoundsMax}", "CutOff: false}"},
+		},
+	},
+	{
 		Name:      "unsynced",
 		Invariant: "P2",
 		Fault:     "the log is not synced before it is answered",
 		Storm:     "power-cut,power-cut-in-sync",
+		Complaint: `it ends at entry \d+, but had reached`,
 		Edits: []Edit{
 			{
 				"cluster/raftlog/waldisk.go",
@@ -79,6 +104,7 @@ var clusterMutants = []Mutant{
 		Fault:     "the alarm of a sleeping session does not run",
 		Package:   "test/sim",
 		Test:      "TestSleepingSessionsWake",
+		Complaint: `the alarm has not run`,
 		Edits: []Edit{
 			{"store/state/sleep.go", "if us > nowUS+WakeAheadUS ||", "if us > DueAlwaysUS ||"},
 		},
@@ -89,6 +115,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a segment lacks the changes of the voters",
 		Package:   "test/sim",
 		Test:      "TestArchiveReplaysToAnyIndex",
+		Complaint: `the replay has the hash`,
 		Edits: []Edit{
 			{"fsm/segment_file.go", "e.Voters = VotersOf(raft.DecodeConfiguration(l.Data))", "e.Voters = nil"},
 		},
@@ -99,6 +126,7 @@ var clusterMutants = []Mutant{
 		Fault:     "the progress passes a segment that was not stored",
 		Package:   "test/sim",
 		Test:      "TestArchiveOutlastsAnOutage",
+		Complaint: `the outage has left a gap`,
 		Edits: []Edit{
 			{
 				"backup/archiver/shipper.go",
@@ -113,6 +141,7 @@ var clusterMutants = []Mutant{
 		Fault:     "an erasure trims the log before it is shipped",
 		Package:   "test/sim",
 		Test:      "TestErasureAndArchive",
+		Complaint: `with a target that works: `,
 		Edits: []Edit{
 			{"cluster/group/compact.go", "if !hasWaited {", "if !hasWaited && false {"},
 		},
@@ -123,6 +152,7 @@ var clusterMutants = []Mutant{
 		Fault:     "the leader goes on with a chain whose files are gone",
 		Package:   "test/sim",
 		Test:      "TestArchiveIsKept",
+		Complaint: `no new base within`,
 		Edits: []Edit{
 			{"backup/archiver/inspector.go", "(hasNewLoss || lacksBase) && !in.missesFiles", "hasNewLoss || lacksBase"},
 		},
@@ -133,6 +163,7 @@ var clusterMutants = []Mutant{
 		Fault:     "entries get the leader's wall clock as their time, however wrong it is",
 		Package:   "test/sim",
 		Test:      "TestArchiveOutlastsClocksAndLosses",
+		Complaint: `the restore to .* but the cluster had`,
 		Edits: []Edit{
 			{"backup/archive/replay.go", "st.ArchiveTimeUS(entry.GetTimeUs(), entry.GetWallUs())", "entry.GetWallUs()"},
 		},
@@ -143,6 +174,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a delayed ExpectSlots makes the slots arrive again",
 		Package:   "test/explore/handoff",
 		Test:      "TestHandoff",
+		Complaint: `from here nothing leads to an end`,
 		Edits: []Edit{
 			{
 				"store/cell_slots.go",
@@ -155,7 +187,9 @@ var clusterMutants = []Mutant{
 		Name:      "c2-idle-export-without-owner",
 		Invariant: "C2",
 		Fault:     "sessions without a client are exported behind their owner's back",
-		Cells:     true,
+		Package:   "test/sim",
+		Test:      "TestCellsGrowAndShrinkUnnoticed",
+		Complaint: `live state was carried \d+ times, and lost in \[\w`,
 		Edits: []Edit{
 			{
 				"director/job_idle.go",
@@ -168,9 +202,8 @@ var clusterMutants = []Mutant{
 		Name:      "c3-open-beside-parcel",
 		Invariant: "C3",
 		Fault:     "the source opens the id of an exported session, and reports it as unknown",
-		Package:   "store",
-		Test:      "TestRandomCells",
-		Cells:     true,
+		Nemesis:   GrowByCells,
+		Complaint: `^(existing|opened twice): `,
 		Edits: []Edit{
 			{"store/state/cell.go", "c.HasExported(session) || ", ""},
 		},
@@ -181,7 +214,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a repeated import replaces the session",
 		Package:   "store",
 		Test:      "TestRandomCells",
-		Cells:     true,
+		Complaint: `entries \(- recomputed, \+ kept\)`,
 		Edits: []Edit{
 			{"store/cell_parcel.go", "!cells.HasImported(page.GetSession())", "true"},
 			{"store/cell_parcel.go", "!cells.HasImported(s.ID) && ", ""},
@@ -198,7 +231,7 @@ var clusterMutants = []Mutant{
 		Fault:     "an import does not raise the epoch counter",
 		Package:   "store",
 		Test:      "TestRandomCells",
-		Cells:     true,
+		Complaint: `C5: epoch \d+ follows`,
 		Edits: []Edit{
 			{"store/cell_parcel.go", "\ttx.RaiseEpochs(p.GetEpochs())\n", ""},
 		},
@@ -209,6 +242,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a TTL begins again in a cell whose log is younger than the TTL",
 		Package:   "test/explore/handoff",
 		Test:      "TestHandoff",
+		Complaint: `the TTL is extended`,
 		Edits: []Edit{
 			{"store/state/sessions.go", "\t\treturn s.ExpiresUS\n", "\t\treturn s.TTLUS * min(s.ExpiresUS, 1)\n"},
 		},
@@ -219,6 +253,7 @@ var clusterMutants = []Mutant{
 		Fault:     "OwnSlots has the open clock of CedeSlots, although closed records have expired since",
 		Package:   "test/explore/handoff",
 		Test:      "TestHandoff",
+		Complaint: `an Open has worked twice`,
 		Edits: []Edit{
 			{"store/state/cell_parcel_pages.go", "ClockUs: c.OpenClockUS()}", "ClockUs: ceded.GetClockUs()}"},
 		},
@@ -229,7 +264,7 @@ var clusterMutants = []Mutant{
 		Fault:     "the window of a valid foreign node is dropped",
 		Package:   "store",
 		Test:      "TestRandomCells",
-		Cells:     true,
+		Complaint: `a call has taken effect twice`,
 		Edits: []Edit{
 			{"store/state/replies.go", "return r.IsValidCaller(Owner{", "return r.IsValid(Owner{"},
 		},
@@ -240,6 +275,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a recovering cell judges clients by its backup",
 		Package:   "test/sim",
 		Test:      "TestCellIsRestored",
+		Complaint: `at a recovering cell: bad_secret`,
 		Edits: []Edit{
 			{"server/internal/access/authorize.go", "err = s.Cells().CheckServing()", "_ = s"},
 			{"cells/client.go", "err = cells.CheckServing()", "_ = cells"},
@@ -251,6 +287,7 @@ var clusterMutants = []Mutant{
 		Fault:     "a message to a session that was just opened returns",
 		Package:   "test/sim",
 		Test:      "TestMessagesAndReusedIDs",
+		Complaint: `no arrival of the last coin`,
 		Edits: []Edit{
 			{"worker/internal/locate/open.go", "version != 0 && r.cfg.Cells != nil", "version != 0 && false"},
 		},

@@ -7,6 +7,7 @@ var regressions = []Mutant{
 		Invariant: "R1",
 		Fault:     "a late copy of a client's refused Write replaces an acknowledged write",
 		Storm:     "late-copies",
+		Complaint: `an acknowledged write is lost|was refused with \w+, and took effect`,
 		Edits: []Edit{
 			{"cluster/group/forward.go", "if round < from.round {", "if false {"},
 			{
@@ -21,6 +22,7 @@ var regressions = []Mutant{
 		Invariant: "R2",
 		Fault:     "a late copy of a node's refused call takes effect",
 		Storm:     "late-copies",
+		Complaint: `was refused with \w+, and took effect`,
 		Edits: []Edit{
 			{"worker/node_call.go", "r.policy = &resentPolicy", "r.policy = &nodePolicy"},
 		},
@@ -31,6 +33,7 @@ var regressions = []Mutant{
 		Fault:     "a late copy of a call whose reply was released runs again",
 		Package:   "test/sim",
 		Test:      "TestReleasedCallsOfPages",
+		Complaint: `a late copy of call \d+ of \d+ gets`,
 		Edits: []Edit{
 			{
 				"worker/requests.go",
@@ -47,6 +50,7 @@ var regressions = []Mutant{
 		Fault:     "a node's retry runs again in the next session of its id",
 		Package:   "test/sim",
 		Test:      "TestRetriedNodeCallSkipsLaterSession",
+		Complaint: `the handler has run 2 times`,
 		Edits: []Edit{
 			{"worker/backend/call.go", "cl.life = life\n", "_ = cl\n"},
 		},
@@ -57,7 +61,7 @@ var regressions = []Mutant{
 		Fault:     "a voter that has lost the end of its log votes",
 		Package:   "test/sim",
 		Test:      "TestDamagedVoter/newest_segment/missing/dli",
-		Nemesis:   "lose-file",
+		Complaint: `an acknowledged write is lost`,
 		Edits: []Edit{
 			{"cluster/raftlog/walmark.go", "has < had {", "has < had && false {"},
 		},
@@ -68,6 +72,7 @@ var regressions = []Mutant{
 		Fault:      "a log with another term at the snapshot's index stays",
 		Storm:      "deposed-leaders,damaged-database",
 		StormSeeds: "1-40", // about one run in eight finds it
+		Complaint:  `the logs disagree`,
 		Edits: []Edit{
 			{"cluster/raftlog/align.go", "return entry.Term == end.Term, err", "return true, err"},
 		},
@@ -78,6 +83,7 @@ var regressions = []Mutant{
 		Fault:     "an owner answers from a session that an operator has replaced",
 		Package:   "test/sim",
 		Test:      "TestOperatorWaitsForTheLease",
+		Complaint: `a client of the ended session reads`,
 		Edits: []Edit{
 			{"server/internal/operator/release.go", "if st.IsValidOwner(owner) {", "if false {"},
 		},
@@ -88,6 +94,7 @@ var regressions = []Mutant{
 		Fault:     "a message between two healthy cells runs twice after a third is restored",
 		Package:   "test/sim",
 		Test:      "TestCellIsRestored",
+		Complaint: `restored false, has the coins`,
 		Edits: []Edit{
 			{"store/cell_parcel.go", "\tpublishReceipts(tx, s.ID)\n", ""},
 		},
@@ -98,6 +105,7 @@ var regressions = []Mutant{
 		Fault:     "a node that no leader can dial goes on renewing its lease",
 		Package:   "test/sim",
 		Test:      "TestServiceDuringEachBlockage",
+		Complaint: `took no write of`,
 		Edits: []Edit{
 			{
 				"cluster/contact/contact.go",
@@ -115,6 +123,7 @@ var regressions = []Mutant{
 		Fault:     "only small pings judge a leader whose entries do not arrive",
 		Package:   "test/sim",
 		Test:      "TestServiceDuringEachImpairment/voters=3/role=leader/fault=large/dir=both",
+		Complaint: `took no write of`,
 		Edits: []Edit{
 			{"cluster/contact/verdict.go", "ping.Padding = padding", "_ = padding"},
 		},
@@ -125,6 +134,7 @@ var regressions = []Mutant{
 		Fault:     "a leader that nobody can dial keeps its leadership",
 		Package:   "test/sim",
 		Test:      "TestServiceDuringEachBlockage",
+		Complaint: `took no write of`,
 		Edits: []Edit{
 			{"cluster/contact/contact.go", "if t.findsLeaderLate() {", "if false {"},
 		},

@@ -8,7 +8,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a seq that is settled is applied again",
 		Package:   "test/explore",
 		Test:      "TestScenarios/the_window_first",
-		Nemesis:   "sever,move-leader",
+		Complaint: `not so: the retry gets the first reply`,
 		Edits: []Edit{
 			{"store/call.go", "case p != nil:", "case p != nil && seq == 0:"},
 			{"store/call.go", "case seq < w.Ack:", "case false:"},
@@ -25,9 +25,9 @@ var sessionMutants = []Mutant{
 		Name:      "stale-replica",
 		Invariant: "P4",
 		Fault:     "an owner activates a session from a replica that lacks its last write",
-		Nemesis:   "disk-stall",
 		Package:   "test/sim",
 		Test:      "TestQueryAtAnOwnerWhoseReplicaLags",
+		Complaint: `a query has read "1" after the write of 2`,
 		Edits: []Edit{
 			{"worker/local_claim.go", "if w.lastResults.areIn(st, s.id) && !mayHaveExpired(", "if !mayHaveExpired("},
 		},
@@ -37,6 +37,7 @@ var sessionMutants = []Mutant{
 		Invariant: "P1",
 		Fault:     "epoch, incarnation and previous seq are not checked",
 		Nemesis:   "fence-late",
+		Complaint: `^(two owners|overlap|stale owner|lost|duplicated): `,
 		Edits: []Edit{
 			{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"},
 			{
@@ -59,6 +60,7 @@ var sessionMutants = []Mutant{
 		Fault:     "an owner answers queries after its lease has run out",
 		Package:   "lab/demo",
 		Test:      "TestPartitions",
+		Complaint: `after another owner had acknowledged a write`,
 		Edits: []Edit{
 			{"worker/read.go", "\tleft, ok := s.w.leaseLeft(rd.act.owner.GetIncarnation())", "\tleft, ok := time.Minute, true"},
 		},
@@ -68,6 +70,7 @@ var sessionMutants = []Mutant{
 		Invariant: "P4",
 		Fault:     "the lease's clock is read before the query arrives",
 		Nemesis:   "oversleep",
+		Complaint: `^(lease|stale read): `,
 		Edits: []Edit{
 			{
 				"worker/requests.go",
@@ -91,6 +94,7 @@ var sessionMutants = []Mutant{
 		Invariant: "P7",
 		Fault:     "a revocation is forgotten when the session gets another owner",
 		Nemesis:   "migrate,kill",
+		Complaint: `^revocation: `,
 		Edits: []Edit{
 			{
 				"store/state/owner_history.go",
@@ -105,6 +109,7 @@ var sessionMutants = []Mutant{
 		Fault:     "an epoch is the index of its entry",
 		Package:   "test/explore",
 		Test:      "TestScenarios/one_entry_makes_two_epochs",
+		Complaint: `the beginning is refused: code:\s*STALE_EPOCH`,
 		Edits: []Edit{
 			{
 				"store/state/progress.go",
@@ -119,6 +124,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a session that has a valid owner is given another",
 		Package:   "test/explore",
 		Test:      "TestScenarios/a_late_Assign",
+		Complaint: `Assign is answered OK, want OWNER_VALID`,
 		Edits: []Edit{
 			{"store/session.go", "case tx.IsValid(s.Owner):", "case false:"},
 		},
@@ -129,6 +135,7 @@ var sessionMutants = []Mutant{
 		Fault:     "log time comes from the leader's wall clock",
 		Package:   "test/sim",
 		Test:      "TestWallClockSteps",
+		Complaint: `is missing after .*: session_expired`,
 		Edits: []Edit{
 			{
 				"cluster/group/lead.go",
@@ -143,6 +150,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a delayed Attach undoes a later Detach",
 		Package:   "test/explore",
 		Test:      "TestScenarios/late_Attach_and_Detach",
+		Complaint: `Attach is answered OK, want NOT_ATTACHED`,
 		Edits: []Edit{
 			{"store/attach.go", "case c.GetNumber() > s.AttachHigh:", "case true:"},
 		},
@@ -153,6 +161,7 @@ var sessionMutants = []Mutant{
 		Fault:     "log time follows a single wall clock",
 		Package:   "test/sim",
 		Test:      "TestOneWrongClockExpiresNothing",
+		Complaint: `the session exists: false`,
 		Edits: []Edit{
 			{"cluster/timekeeper.go", "findAgreement(offsets, len(voters)/2+1)", "findAgreement(offsets, 1)"},
 		},
@@ -163,6 +172,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a query reads state that is not upgraded yet",
 		Package:   "test/sim",
 		Test:      "TestCanaryIsRolledBack",
+		Complaint: `counts "1", want 1001`,
 		Edits: []Edit{
 			{
 				"worker/read.go",
@@ -176,6 +186,7 @@ var sessionMutants = []Mutant{
 		Invariant: "I1",
 		Fault:     "a call's idempotency key gets no record",
 		Nemesis:   "app-kill,kill,drain",
+		Complaint: `^(idempotency|duplicated): `,
 		Edits: []Edit{
 			{"worker/node_external.go", "\t\tfrom.Record = x.keyed\n", ""},
 		},
@@ -185,6 +196,7 @@ var sessionMutants = []Mutant{
 		Invariant: "I4",
 		Fault:     "a private push that the next owner reads from the replica reaches all clients",
 		Storm:     "crash",
+		Complaint: `private: \S+ was pushed`,
 		Edits: []Edit{
 			{"store/write.go", "tx.Push(s, payload, c.RecipientOf(i))", "tx.Push(s, payload, c.RecipientOf(i)[:0])"},
 		},
@@ -195,7 +207,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a delivered message stays in the inbox",
 		Package:   "test/sim",
 		Test:      "TestBankThroughFaults",
-		Nemesis:   "kill",
+		Complaint: `message \d+ from \S+ arrived after message`,
 		Edits: []Edit{
 			{"store/message.go", "\t\tstate.Messages.Delete(tx, m)\n\t\tif d.", "\t\tif d."},
 			{"store/message.go", "case m.Id < d.GetId():", "case false:"},
@@ -207,7 +219,7 @@ var sessionMutants = []Mutant{
 		Fault:     "the log takes the output of a cancelled attempt",
 		Package:   "test/sim",
 		Test:      "TestBankThroughFaults",
-		Nemesis:   "slow",
+		Complaint: `steps of task \d+ came`,
 		Edits: []Edit{
 			{"store/state/timers.go", " && attempt.GetToken() == ref.GetToken()", ""},
 		},
@@ -218,6 +230,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a pivot is taken without the source's freeze",
 		Package:   "test/explore",
 		Test:      "TestScenarios/attested_for_another_move",
+		Complaint: `Pivot is answered OK, want NOT_ATTESTED`,
 		Edits: []Edit{
 			{"store/migration.go", "case tx.IsValidOwner(m.Source) && c.GetAttested() != m.Id:", "case false:"},
 		},
@@ -228,6 +241,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a pivot is taken though the row changed behind the snapshot",
 		Package:   "test/explore",
 		Test:      "TestScenarios/a_row_that_changed",
+		Complaint: `Pivot is answered OK, want CHANGE_MISMATCH`,
 		Edits: []Edit{
 			{"store/migration.go", "code != wire.Code_TARGET_STALE && c.GetChange() != s.Change", "false"},
 		},
@@ -238,6 +252,7 @@ var sessionMutants = []Mutant{
 		Fault:     "an aborted migration can pivot",
 		Package:   "test/explore",
 		Test:      "TestScenarios/a_pivot_after_the_abort",
+		Complaint: `Pivot is answered OK, want MIGRATION_ENDED`,
 		Edits: []Edit{
 			{
 				"store/migration.go",
@@ -252,6 +267,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a reassigned session's migration lives on",
 		Package:   "test/explore",
 		Test:      "TestScenarios/assigning_ends_the_move",
+		Complaint: `Pivot is answered STALE_EPOCH, want MIGRATION_ENDED`,
 		Edits: []Edit{
 			{"store/session.go", "\tabortMigrationOf(tx, s, \"session reassigned\")\n", ""},
 		},
@@ -262,6 +278,7 @@ var sessionMutants = []Mutant{
 		Fault:     "a batch moves a session that has a listener",
 		Package:   "test/sim",
 		Test:      "TestDrainOfIdleSessions",
+		Complaint: `sessions by move: map\[\d+:\[s-0 s-1 s-2 s-3\]\]`,
 		Edits: []Edit{
 			{
 				"worker/internal/move/idle.go",

@@ -8,7 +8,7 @@ var streamMutants = []Mutant{
 		Invariant: "B1",
 		Fault:     "the count of a stream's messages is committed after the Write of their hook",
 		Storm:     "crash",
-		Nemesis:   "migrate,kill",
+		Complaint: `has got \d+ messages again`,
 		Edits: []Edit{
 			{
 				"worker/stream_hooks.go",
@@ -30,6 +30,7 @@ var streamMutants = []Mutant{
 		Invariant: "B4",
 		Fault:     "a task's checkpoint is committed after its messages",
 		Storm:     "crash",
+		Complaint: `tokens were sent, but the checkpoint is`,
 		Edits: []Edit{
 			{
 				"worker/task/streams.go",

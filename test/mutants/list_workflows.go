@@ -7,6 +7,7 @@ var workflowMutants = []Mutant{
 		Invariant: "W1",
 		Fault:     "a later outcome of a step or a wait replaces the first",
 		Storm:     "crash",
+		Complaint: `has seen .*, and .* has seen`,
 		Edits: []Edit{
 			{"worker/handler/journal.go", "\t\t\tif !former.Pending {\n", "\t\t\tif false {\n"},
 			{"worker/handler/journal.go", "err != nil || !former.Pending {", "err != nil || false && !former.Pending {"},
@@ -17,6 +18,7 @@ var workflowMutants = []Mutant{
 		Invariant: "W5",
 		Fault:     "a handler that resolves a wait which has ended succeeds, and its value is dropped",
 		Storm:     "crash",
+		Complaint: `the task has seen a timeout, and a sender has seen|a sender has seen .*, and .* has seen`,
 		Edits: []Edit{
 			{
 				"worker/handler/journal.go",
@@ -35,6 +37,7 @@ var workflowMutants = []Mutant{
 		Invariant: "W9",
 		Fault:     "a task goes on although it has not replayed all finished steps",
 		Storm:     "crash",
+		Complaint: `the task has seen .*, and the task has seen`,
 		Edits: []Edit{
 			{"worker/task/replay.go", "\t\t\tr.expected[e.Key] = e.Order\n", ""},
 		},

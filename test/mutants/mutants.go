@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -26,7 +27,7 @@ type Edit struct {
 // Mutant is a fault that a checker must find. It takes one rule out at each place that keeps the rule, because a
 // guard whose twin stands would only show that the twin works.
 //
-// Test, Storm, Nemesis and Cells name the checkers. At least one is set, and each that is set must find the fault.
+// Exactly one of Test, Storm and Nemesis is set. It names the cheapest checker that finds the fault.
 type Mutant struct {
 	Name      string
 	Invariant string // the promise or invariant that the fault breaks, by its number in ARCHITECTURE.md
@@ -39,12 +40,30 @@ type Mutant struct {
 	// few runs find. One seed is not enough, because goroutine scheduling differs between runs. The first failure ends
 	// the search.
 	StormSeeds string
-	// Nemesis lists the faults of jepsen-lite under which the fault shows, separated by commas.
+	// Nemesis lists the faults of jepsen-lite under which the fault shows, separated by commas, or is GrowByCells.
 	Nemesis string
-	// Cells is true if the fault shows while a cluster grows and shrinks by cells, in the simulation and in jepsen-lite.
-	Cells bool
-	Edits []Edit
+	// Complaint is a regular expression for a line that the checker must report. Other failures do not count, because a busy
+	// machine or another fault could have caused them.
+	Complaint string
+	Edits     []Edit
 }
+
+// GrowByCells is the value of Mutant.Nemesis for a run in which the cluster grows to three cells, and shrinks back.
+const GrowByCells = "cells"
+
+// FindComplaint returns the first line of a failed checker's output that matches m.Complaint, or "".
+func (m Mutant) FindComplaint(output string) string {
+	complaint := regexp.MustCompile(m.Complaint)
+	for line := range strings.Lines(output) {
+		if line = strings.TrimSpace(line); complaint.MatchString(line) {
+			return line
+		}
+	}
+	return ""
+}
+
+// AreSwitchedOff reports whether the checkers run without the edits of their mutants. Each must then pass.
+func AreSwitchedOff() bool { return os.Getenv("BATON_MUTANTS_OFF") != "" }
 
 // All lists the mutants.
 var All = slices.Concat(sessionMutants, streamMutants, workflowMutants, clusterMutants, regressions)

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -42,8 +43,11 @@ func TestUpToDate(t *testing.T) {
 				t.Errorf("%s changes nothing in %s: %v %v", m.Name, src, errA, errB)
 			}
 		}
-		if m.Test == "" && m.Storm == "" && m.Nemesis == "" && !m.Cells {
-			t.Errorf("%s names no checker", m.Name)
+		if checkers := slices.DeleteFunc([]string{m.Test, m.Storm, m.Nemesis}, func(s string) bool { return s == "" }); len(checkers) != 1 {
+			t.Errorf("%s names the checkers %q, want one", m.Name, checkers)
+		}
+		if line := m.FindComplaint("--- FAIL: " + m.Test + "\npanic: test timed out\ncontext deadline exceeded"); line != "" {
+			t.Errorf("the complaint of %s is too general: it matches %q", m.Name, line)
 		}
 		if m.Test != "" && !declared(t, filepath.Join(root, m.Package), m.Test) {
 			t.Errorf("%s: package %s has no %s", m.Name, m.Package, m.Test)

@@ -39,7 +39,7 @@ func NewRunner(root, dir string, list []Mutant) (*Runner, error) {
 
 // Overlay returns the path of a file for "go build -overlay". The program has m's fault if EnvActive is m's name.
 func (r *Runner) Overlay(m Mutant) (string, error) {
-	if r.shared[m.Name] {
+	if r.shared[m.Name] || len(m.Edits) == 0 {
 		return r.overlay, nil
 	}
 	return m.Overlay(r.root, r.dir)

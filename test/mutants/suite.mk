@@ -1,4 +1,6 @@
 MUTANTS ?= 1
+# With OFF=1, each checker runs without its fault, and must pass.
+mutants mutants-jepsen: export BATON_MUTANTS_OFF = $(OFF)
 
 .PHONY: mutants
 mutants: ## the explorer and the simulation must find each planted fault, or those in MUTANTS=dedup,unsynced
@@ -6,5 +8,5 @@ mutants: ## the explorer and the simulation must find each planted fault, or tho
 
 .PHONY: mutants-jepsen
 mutants-jepsen: sdk ## jepsen-lite and the demo must find the planted faults too
-	BATON_MUTANTS=1 $(GOTEST) -count=1 -timeout 1h -run TestDemoFindsMutants -v ./lab/demo
-	cd test/jepsen-lite && BATON_MUTANTS=$(MUTANTS) $(GOTEST) -count=1 -timeout 1h -run 'Test(Cell)?Mutants' -v .
+	BATON_MUTANTS=$(MUTANTS) $(GOTEST) -count=1 -timeout 1h -run TestDemoFindsMutants -v ./lab/demo
+	cd test/jepsen-lite && BATON_MUTANTS=$(MUTANTS) $(GOTEST) -count=1 -timeout 1h -run TestMutants -v .
