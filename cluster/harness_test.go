@@ -61,6 +61,7 @@ func testIdentity(t testing.TB) *pki.Identity {
 
 // testNode is one node of a test's cluster, on real loopback sockets.
 type testNode struct {
+	log  *slog.Logger
 	t    testing.TB
 	name string
 	dir  string
@@ -79,16 +80,15 @@ type testNode struct {
 }
 
 func newTestNode(t testing.TB, name string) *testNode {
-	n := &testNode{t: t, name: name, dir: filepath.Join(t.TempDir(), name), fatal: make(chan error, 1)}
+	n := &testNode{
+		t:     t,
+		name:  name,
+		dir:   filepath.Join(t.TempDir(), name),
+		log:   rig.Logger(t).With("node", name),
+		fatal: make(chan error, 1),
+	}
 	n.listenAnew()
 	return n
-}
-
-func testLog() *slog.Logger {
-	if os.Getenv("BATON_TEST_LOG") == "" {
-		return nil
-	}
-	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
 // portsTaken counts the ports that listenAnew has tried.
@@ -166,7 +166,7 @@ func (n *testNode) open(expect int, join ...string) error {
 	cfg := Config{
 		ID: n.id.ID, Name: n.name, Dir: n.dir, Advertise: n.addr, Expect: expect, Join: join, Voter: true,
 		Profile: ProfileLocal, Mgmt: n.mgmt, Peers: n.peers, Services: services, RaftDial: dialRaft(id),
-		Log: testLog(), OnFatal: func(err error) { n.fatal <- err },
+		Log: n.log, OnFatal: func(err error) { n.fatal <- err },
 	}
 	if cfg.Timings, err = cfg.Profile.Timings(); err != nil {
 		n.t.Fatal(err)

@@ -21,13 +21,13 @@ import (
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
-// door is a Config.Authorize that accepts the credentials "good" while it is open, and
+// switchedAuth is a Config.Authorize that accepts the credentials "good" while it is open, and
 // clients that return.
-type door struct {
+type switchedAuth struct {
 	shut atomic.Bool
 }
 
-func (d *door) authorize(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
+func (d *switchedAuth) authorize(_ context.Context, r server.AuthRequest) (handlers.Identity, error) {
 	switch {
 	case r.Previous != nil:
 		return *r.Previous, nil
@@ -56,7 +56,7 @@ func (c *testCluster) clientWith(token string, addrs ...string) *baton.Client {
 // a session, directly, through a relay or by WebSocket, and costs the log no entry.
 func TestUnauthenticatedClientsOpenNothing(t *testing.T) {
 	t.Parallel()
-	d := &door{}
+	d := &switchedAuth{}
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Web = d.authorize, &server.Web{} }})
 	ctx := rig.Context(t)
 	s, err := c.clientWith("good", c.User...).Open(ctx, baton.OpenOptions{ID: "mine"})
@@ -140,7 +140,7 @@ func (c *testCluster) firstFrame(ctx context.Context, addr string, first *wire.C
 // after its credentials have expired, and after the cluster's keys were rotated.
 func TestListenersNeedCredentials(t *testing.T) {
 	t.Parallel()
-	d := &door{}
+	d := &switchedAuth{}
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Web = d.authorize, &server.Web{} }})
 	ctx := rig.Context(t)
 	s, err := c.clientWith("good", c.User...).Open(ctx, baton.OpenOptions{ID: "s"})
@@ -212,7 +212,7 @@ func whoami(frozen *atomic.Value) *handlers.Mux {
 func TestSessionOutlivesItsCredentials(t *testing.T) {
 	t.Parallel()
 	var frozen atomic.Value
-	d := &door{}
+	d := &switchedAuth{}
 	c := startCluster(
 		t,
 		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Mux = d.authorize, whoami(&frozen) }},

@@ -9,14 +9,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -164,27 +161,9 @@ func (s eventStream) expect(texts ...string) eventStream {
 // countEvent is the event of the nth call of the method count.
 func countEvent(n int) string { return fmt.Sprintf("id: %d\ndata: {\"value\":%[1]d}\n", n) }
 
-// tempDirInMemory is t.TempDir on a tmpfs, if the machine has one with enough space.
-func tempDirInMemory(t *testing.T) string {
-	const tmpfs, freeBytesMin = "/dev/shm", 4 << 30
-	var stat syscall.Statfs_t
-	if syscall.Statfs(tmpfs, &stat) != nil || stat.Bavail*uint64(stat.Bsize) < freeBytesMin {
-		return t.TempDir()
-	}
-	dir, err := os.MkdirTemp(tmpfs, "baton-test-")
-	rig.Must(t, err)
-	t.Cleanup(func() { rig.Must(t, os.RemoveAll(dir)) })
-	return dir
-}
-
 func TestGatewaysAcrossCells(t *testing.T) {
 	t.Parallel()
-	// No event stream may break in this test. But a node ends its streams if other programs stall its disk for seconds.
-	data := tempDirInMemory(t)
-	g := &gatewayTest{testCluster: startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
-		configureGateways(i, cfg)
-		cfg.Data = filepath.Join(data, cfg.Name)
-	}})}
+	g := &gatewayTest{testCluster: startCluster(t, testcluster.Options{Edit: configureGateways})}
 	g.operator = g.Admin()
 	var err error
 	g.token, _, err = g.operator.CreateAPIToken(rig.Context(t), admin.APITokenRequest{Name: "backend"})

@@ -1,5 +1,5 @@
-// Package testcluster starts real nodes for tests, on loopback and with real disks. The nodes run in the test's
-// process, or each in a process of its own. They stop when the test ends. BATON_TEST_LOG=1 prints their logs.
+// Package testcluster starts real nodes for tests, on loopback. The nodes run in the test's process, with the files of
+// [rig.DataDir] and the log of [rig.Logger], or each in a process of its own and on the disk. They stop when the test ends.
 package testcluster
 
 import (
@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -45,6 +44,7 @@ type Cluster struct {
 	Nodes []*server.Node // nil for a process, and for a node that was never opened
 
 	t         testing.TB
+	log       *slog.Logger
 	authority string // the directory of Reserve's certificates, also if a test changes PKI
 	cells     []string
 	processes *processes // nil unless Options.Processes
@@ -70,7 +70,7 @@ func New(t testing.TB, opts Options) *Cluster {
 	if opts.Mux == nil {
 		opts.Mux = handlers.KV
 	}
-	c := &Cluster{Options: opts, Dir: t.TempDir(), t: t}
+	c := &Cluster{Options: opts, Dir: rig.DataDir(t), t: t, log: rig.Logger(t)}
 	c.authority = filepath.Join(c.Dir, "pki")
 	c.PKI = c.authority
 	rig.Must(t, pki.Init(c.PKI))
@@ -138,10 +138,7 @@ func (c *Cluster) Config(i int) server.Config {
 	cfg := server.Config{
 		Name: c.Name(i), Cell: c.cells[i], Data: filepath.Join(c.Dir, c.Name(i)), PKI: c.PKI,
 		UserAddr: c.User[i], MgmtAddr: c.Mgmt[i], Join: c.Mgmt, Expect: c.Size,
-		Profile: "local", Mux: c.Mux(), Authorize: server.Anyone, NoSpreading: true,
-	}
-	if os.Getenv("BATON_TEST_LOG") != "" {
-		cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
+		Profile: "local", Mux: c.Mux(), Authorize: server.Anyone, NoSpreading: true, Log: c.log,
 	}
 	if c.Edit != nil {
 		c.Edit(i, &cfg)

@@ -1,0 +1,44 @@
+package rig
+
+import (
+	"log/slog"
+	"os"
+	"syscall"
+	"testing"
+)
+
+// DataDir is t.TempDir on a tmpfs, if the machine has one with room. Other programs can stall a disk for seconds, which
+// nodes take for a fault. A benchmark gets the disk, and so should a test of durability.
+func DataDir(t testing.TB) string {
+	t.Helper()
+	const tmpfs, freeBytesMin = "/dev/shm", 4 << 30
+	var stat syscall.Statfs_t
+	hasRoom := syscall.Statfs(tmpfs, &stat) == nil && stat.Bavail*uint64(stat.Bsize) >= freeBytesMin
+	if _, isBenchmark := t.(*testing.B); isBenchmark || !hasRoom {
+		return t.TempDir()
+	}
+	dir, err := os.MkdirTemp(tmpfs, "baton-test-")
+	Must(t, err)
+	t.Cleanup(func() { Must(t, os.RemoveAll(dir)) })
+	return dir
+}
+
+// Logger returns a logger for the nodes of a test. If the test fails, its log is kept in a file. With BATON_TEST_LOG=1 the
+// log goes to standard error instead, and has the debug level.
+func Logger(t testing.TB) *slog.Logger {
+	t.Helper()
+	if os.Getenv("BATON_TEST_LOG") != "" {
+		return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	}
+	file, err := os.CreateTemp("", "baton-test-*.log")
+	Must(t, err)
+	t.Cleanup(func() {
+		Must(t, file.Close())
+		if t.Failed() {
+			t.Log("the log is in", file.Name())
+		} else {
+			Must(t, os.Remove(file.Name()))
+		}
+	})
+	return slog.New(slog.NewTextHandler(file, nil))
+}
