@@ -3,6 +3,6 @@
 // snapshot that carries the session's live state. The comment of [Move] explains how a move works.
 //
 // The package is pure: no clock, no goroutine, no IO, and randomness only from a reader that the caller passes. The
-// director on the leader runs the moves (director). Workers freeze, capture and activate sessions, and
+// director on the leader runs the moves. Workers freeze, capture and activate sessions, and
 // the store decides who owns a session when a command is applied.
 package migrate
